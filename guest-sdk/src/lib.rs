@@ -42,7 +42,6 @@
 
 extern crate alloc;
 
-mod compat;
 pub mod devices;
 pub mod env;
 mod exit;

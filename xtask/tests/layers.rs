@@ -9,19 +9,15 @@ use std::path::{Path, PathBuf};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// The modules of `husk-engine`, from top to bottom.
-const ENGINE: &str = "compat internal preflight engine instance host code limits error spec";
+const ENGINE: &str = "preflight engine instance host code limits error spec";
 /// The parts of the engine's `host`, from top to bottom. Only `linker` can name the whole state in `guest`.
 const HOST: &str = "linker guest wasi clocks preview1 fs sockets http dialer mailbox lifecycle config_store logging random peripherals \
                     buffers net stdio p3 signal wall_clock abi";
 /// The modules of `husk-init`, from top to bottom.
-const INIT: &str =
-    "internal supervise console selftest provision update network storage time system settings journal paths";
+const INIT: &str = "supervise console selftest provision update network storage time system settings journal paths";
 
 /// The directories that hold all crates.
 const CRATE_DIRS: [&str; 8] = ["benchmarks", "boards", "examples", "guest-sdk", "images", "runtime", "tests", "xtask"];
-
-/// The module with deprecated aliases, which refer to items by their public paths.
-const ALIASES: &str = "compat";
 
 /// A path below the crate's root.
 type ModulePath = Vec<String>;
@@ -54,14 +50,13 @@ fn no_crate_has_an_import_cycle() {
 
 #[test]
 fn cycle_is_followed_through_the_root() {
-    let root = "pub use a::{Item, Other as Renamed}; pub mod internal { pub use crate::a::Hidden; }";
+    let root = "pub use a::{Item, Other as Renamed}; pub mod nested { pub use crate::a::Hidden; }";
     let check = |last| {
         let files = [("lib.rs", root), ("a.rs", "use crate::b;"), ("b.rs", "use crate::c;"), ("c.rs", last)];
         cycles(write_example(&files).path())
     };
 
-    for last in ["use crate::a;", "use crate::Item;", "use crate::Renamed;", "fn f() { crate::internal::Hidden::g() }"]
-    {
+    for last in ["use crate::a;", "use crate::Item;", "use crate::Renamed;", "fn f() { crate::nested::Hidden::g() }"] {
         assert_eq!(check(last), ["a.rs: `a` imports `b`", "b.rs: `b` imports `c`", "c.rs: `c` imports `a`"], "{last}");
     }
     assert_eq!(check("use crate::c::Own; mod tests { use crate::a; }"), [""; 0]);
@@ -159,7 +154,7 @@ fn crates_in(dir: &Path) -> Vec<PathBuf> {
     crates
 }
 
-/// Returns a message for each import between top-level modules that lies on a cycle. Tests and aliases are exempt.
+/// Returns a message for each import between top-level modules that lies on a cycle. Tests are exempt.
 fn cycles(sources: &Path) -> Vec<String> {
     let mut imports = read_imports(sources, Path::new(""));
     imports.retain(|import| !module_of(&import.file).is_empty());
@@ -175,7 +170,7 @@ fn cycles(sources: &Path) -> Vec<String> {
         let exported = (1..=to.len()).find_map(|length| exports.get(&to[..length])?.first());
         let imported = to.first().filter(|name| modules.contains(name)).or(exported);
 
-        let is_exempt = from[0] == ALIASES || from.iter().any(|name| name.ends_with("tests"));
+        let is_exempt = from.iter().any(|name| name.ends_with("tests"));
         if let Some(imported) = imported.filter(|imported| !is_exempt && **imported != from[0]) {
             edges.insert((&from[0], imported), file);
         }
@@ -222,7 +217,7 @@ fn violations(sources: &Path, parent: &[&str], layers: &str) -> Vec<String> {
     let mut found = Vec::new();
     for Import { file, from, to } in read_imports(sources, Path::new("")) {
         let is_checked = is_inside(&from) && is_inside(&to);
-        let Some(importer) = from.get(parent.len()).filter(|name| is_checked && *name != ALIASES) else { continue };
+        let Some(importer) = from.get(parent.len()).filter(|_| is_checked) else { continue };
         let imported = to.get(parent.len()).map_or("", String::as_str);
 
         let problem = match (depth(importer), depth(imported)) {

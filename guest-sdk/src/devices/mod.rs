@@ -113,8 +113,6 @@ pub use self::serial::{Serial, SerialError};
 pub use self::spi::{Spi, SpiError};
 pub use self::uart::Uart;
 
-pub use crate::compat::Refusal;
-
 /// Error returned when a peripheral cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenError {

@@ -59,6 +59,3 @@ pub(crate) fn ready(is_ready: bool) {
 pub(crate) fn exit(code: u8) -> ! {
     std::process::exit(i32::from(code))
 }
-
-#[allow(deprecated)]
-pub use crate::compat::said_ready;

@@ -1,6 +1,5 @@
 //! Tests of the traits' contracts against the native mocks. `tests/guests/published-drivers` tests real drivers.
 
-mod compat;
 mod executor;
 mod pins;
 mod spi;

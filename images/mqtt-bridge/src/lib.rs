@@ -14,7 +14,6 @@ mod metrics;
 mod queue;
 mod settings;
 #[cfg(any(test, feature = "simulation"))]
-#[doc(hidden)]
 pub mod simulation;
 #[cfg(test)]
 mod tests;
@@ -66,7 +65,6 @@ impl fmt::Display for StartError {
 }
 
 /// Runs the bridge until a stop signal arrives. Exits with code 1 if it cannot start.
-#[doc(hidden)]
 pub fn run() {
     match start() {
         Ok(driver) => driver.run(),

@@ -52,7 +52,6 @@ thread_local!(static WARNINGS: std::cell::RefCell<Vec<String>> = Default::defaul
 
 /// Removes and returns the messages that this thread has passed to [`warn`], for native tests.
 #[cfg(not(target_family = "wasm"))]
-#[doc(hidden)]
 pub fn take_warnings() -> Vec<String> {
     WARNINGS.take()
 }

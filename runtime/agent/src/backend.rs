@@ -4,16 +4,16 @@ mod logs;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use husk_apiserver::internal::LogTail;
-use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogSource, Streams, Target, node_pod_uid};
-use husk_apiserver::{NodeUsage, PodUsage, Usage};
+use husk_apiserver::{
+    ApiError, Attached, Backend, BoxFuture, Exit, LogSource, LogTail, NodeUsage, PodUsage, Streams, Target, Usage,
+    node_pod_uid,
+};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached};
-use husk_node::Metrics;
 use husk_node::container::logs::{Logs, Output};
-use husk_node::internal::Tail;
 use husk_node::net::NodeNetwork;
 use husk_node::stats::histories::Histories;
+use husk_node::{Kubelet, Metrics, Tail};
 use husk_timeline::Document;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -33,8 +33,14 @@ pub struct Containers {
 }
 
 impl Containers {
-    pub(crate) fn new(logs: Logs, metrics: Metrics, histories: Histories, network: NodeNetwork) -> Self {
-        Self { logs, metrics, histories, network }
+    /// Creates the backend for the containers of a kubelet.
+    pub fn new(node: &Kubelet) -> Self {
+        Self {
+            logs: node.logs().clone(),
+            metrics: node.metrics().clone(),
+            histories: node.histories().clone(),
+            network: node.network().clone(),
+        }
     }
 
     fn output(&self, target: Target<'_>) -> Option<Output> {

@@ -7,9 +7,9 @@ use std::io::{self, Read, Write};
 use std::path::{Component, Path};
 
 use flate2::read::GzDecoder;
-use husk_images::Digest;
-use husk_images::internal::{SavedIndex, hash_output};
-use husk_util::internal::data_dir::{self, Backup, Kind, paths_in};
+use husk_images::{Digest, SavedIndex, hash_output};
+use husk_util::data_dir;
+use husk_util::data_dir::{Backup, Kind, paths_in};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::{Archive, Entry, EntryType};

@@ -23,9 +23,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
-use husk_api::internal::{Ambiguity, Spelling};
 use husk_api::k8s::Taint;
-use husk_api::{Gate, Gates, Settings};
+use husk_api::{Ambiguity, Gate, Gates, Settings, Spelling};
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::Observation;
 use husk_core::memory::ReservationPolicy;
@@ -44,7 +43,6 @@ use self::cluster::ClusterSection;
 pub use self::cluster::ClusterSettings;
 pub(crate) use self::file::parse_file;
 pub use self::file::{ConfigurationError, InvalidConfiguration};
-pub(crate) use self::kubelet_only::CLUSTER_FIELDS;
 use self::logs::LogsSection;
 use self::microcontrollers::MicrocontrollersSection;
 pub use self::network::{EgressDefault, NetworkSettings};
@@ -440,10 +438,8 @@ impl Configuration {
             true => BackoffConfig::reduced(longest),
             false => BackoffConfig::standard(longest),
         };
-        let terminated_pods = self
-            .husk
-            .terminated_pod_gc_threshold
-            .unwrap_or_else(|| husk_node::internal::cache_limits().terminated_pods);
+        let terminated_pods =
+            self.husk.terminated_pod_gc_threshold.unwrap_or_else(|| husk_node::cache_limits().terminated_pods);
         let ids_per_pod = self.user_namespaces.ids_per_pod.unwrap_or(IDS_PER_POD);
         NodeLimits {
             crash_loop,

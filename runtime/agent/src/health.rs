@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use husk_apiserver::Check;
+use husk_node::Kubelet;
 use husk_node::host::clock::Clock;
 use husk_store::{Batch, CommitError, DiskError, Store};
-use husk_util::internal::Supervisor;
+use husk_util::Supervisor;
 use tokio::sync::{Notify, watch};
 
-use crate::node::LocalNode;
 use crate::node_events::NodeEvent;
 
 /// Time without a response after which the node's event loop is considered hung.
@@ -103,7 +103,7 @@ impl StoreHealth {
 
 impl Health {
     /// Returns the health checks. They hold weak references, because they may outlive the store and the node.
-    pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
+    pub(crate) fn checks(self: &Arc<Self>, node: &Arc<Kubelet>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
         let node = Arc::downgrade(node);
         let supervisor = Supervisor::current().unwrap_or_default();
         let sync_loop = Check::readiness("syncloop", move || check_loops(supervisor.failed(), node.clone()));
@@ -139,7 +139,7 @@ impl Health {
 
         let now = clock.now();
         let batch = Batch::new().fact(TEST_WRITE_KEY, now.as_nanos().to_le_bytes().to_vec());
-        let failure = match husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await {
+        let failure = match husk_util::task::spawn_blocking(move || store.commit(now, batch)).await {
             Ok(Ok(_)) => None,
             Ok(Err(error)) => {
                 let is_full = matches!(&error, CommitError::Disk(error) if error.is_full());
@@ -154,7 +154,7 @@ impl Health {
 }
 
 /// Checks that no supervised loop has stalled, and that the kubelet responds.
-async fn check_loops(stalled: Vec<&'static str>, node: Weak<LocalNode>) -> Result<(), String> {
+async fn check_loops(stalled: Vec<&'static str>, node: Weak<Kubelet>) -> Result<(), String> {
     if !stalled.is_empty() {
         return Err(format!("stalled loops: {}; restart the agent", stalled.join(", ")));
     }

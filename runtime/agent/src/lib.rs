@@ -28,7 +28,10 @@ mod backup_format;
 mod paths;
 mod settings_request;
 
+pub use backup_format::claims::{ClaimData, SavedClaim};
+pub use backup_format::{BackupSummary, verify_backup};
 pub use paths::{default_data_dir, default_socket};
+pub use settings_request::{settings_annotations, settings_fields, settings_secret};
 
 // The agent runs only on Linux. Its clients on other systems use the modules above.
 cfg_if::cfg_if! {
@@ -38,18 +41,15 @@ cfg_if::cfg_if! {
         mod backup;
         #[cfg(feature = "cluster")]
         mod cluster;
-        mod compat;
         mod config;
         #[cfg(feature = "controllers")]
         mod controllers;
         mod daemon;
-        mod daemon_config;
         mod health;
         mod inspector;
         mod managed;
         #[cfg(feature = "microcontrollers")]
         mod microcontrollers;
-        mod node;
         mod node_events;
         #[cfg(feature = "pull")]
         mod otlp;
@@ -71,42 +71,23 @@ cfg_if::cfg_if! {
         #[cfg(feature = "controllers")]
         mod volumes;
 
-        pub use agent::{Agent, AgentBuilder, AgentExit};
+        pub use agent::{Agent, AgentBuilder, AgentExit, Prepared, ProcessSettings};
         pub use backend::Containers;
         #[cfg(feature = "cluster")]
-        pub use cluster::ClusterConfig;
-        #[allow(deprecated)]
-        pub use compat::*;
+        pub use cluster::{ClusterConfig, certified_name, join_config};
         pub use config::ClusterSettings;
         pub use config::{
             Configuration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskSettings, InvalidConfiguration,
             MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
         };
-        pub use daemon::{Daemon, DaemonError, DaemonOptions};
-        pub use daemon_config::{DaemonConfig, Reconfiguration};
+        pub use daemon::{Daemon, DaemonError, DaemonConfig, open_objects};
         pub use inspector::files::diagnostic_files;
-        pub use node::LocalNode;
+        pub use managed::boot::NETWORK_UNPROVEN;
+        pub use managed::{Managed, check_overrides};
+        pub use pod_health::pod_health;
+        pub use provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports};
+        pub use restart::REBOOT_MESSAGE;
         pub use sources::bundles::inbox::BundlesConfig;
-        pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};
+        pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig, check_pod_file};
     }
-}
-
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::backup_format::claims::{ClaimData, SavedClaim};
-    pub use crate::backup_format::{BackupSummary, verify_backup};
-    #[cfg(all(target_os = "linux", feature = "cluster"))]
-    pub use crate::cluster::{certified_name, join_config};
-    pub use crate::settings_request::{settings_annotations, settings_fields, settings_secret};
-    #[cfg(target_os = "linux")]
-    pub use crate::{
-        agent::{Prepared, ProcessSettings},
-        daemon::{DaemonSettings, open_objects},
-        managed::{Managed, boot::NETWORK_UNPROVEN, check_overrides},
-        pod_health::pod_health,
-        provisioning::{CREDENTIAL_FILES, check_credentials, merge_files, serial_ports},
-        restart::REBOOT_MESSAGE,
-        sources::static_pods::check_pod_file,
-    };
 }

@@ -15,16 +15,15 @@ pub(crate) mod boot;
 pub(crate) mod health;
 pub(crate) mod state;
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use husk_api::Settings;
-use husk_images::bundle::{Trust, trusted_keys};
-use husk_images::internal::{Document, MANAGED_KEYS, is_read_failure};
-use husk_util::internal::spare::{self, Removal, Writer};
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited, sync_dir};
+use husk_images::MANAGED_KEYS;
+use husk_images::bundle::{Document, Trust, is_read_failure, trusted_keys};
+use husk_util::spare::{Removal, Writer};
+use husk_util::{Durability, FileMode, Replacement, parent_dir, read_file_limited, spare, sync_dir};
 use serde_json::Value;
 
 use self::boot::Boot;

@@ -13,15 +13,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use husk_api::Gates;
-use husk_apiserver::internal::{add_board, evicting_memory};
-use husk_apiserver::{Api, NodeInfo, Objects};
+use husk_apiserver::{Api, Memory, NodeInfo, Objects, add_board};
 use husk_cluster::Membership;
-use husk_engine::task::spawn_blocking;
 use husk_images::bundle::PrivateKey;
 use husk_mcu_node::{BoardNode, Connection, Handle, Listener, Settings, board_backend};
+use husk_node::Kubelet;
 use husk_node::host::clock::Clock;
 use husk_store::{Opened, Options};
-use husk_util::internal::Uplink;
+use husk_util::Uplink;
+use husk_util::task::spawn_blocking;
 use tokio::sync::watch;
 
 use crate::ClusterConfig;
@@ -29,7 +29,6 @@ use crate::backup::boards::{self, BoardStores};
 use crate::backup_format::BOARDS;
 use crate::config::microcontrollers::{MicrocontrollerEntry, MicrocontrollersSection};
 use crate::health::Health;
-use crate::node::LocalNode;
 use crate::state::boot::boot;
 use crate::state::encryption;
 use crate::state::references::StoredReferences;
@@ -49,7 +48,7 @@ const KEY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Gateway {
     pub(crate) api: Api,
-    pub(crate) node: Arc<LocalNode>,
+    pub(crate) node: Arc<Kubelet>,
     pub(crate) data_dir: PathBuf,
     pub(crate) gates: Gates,
     /// The uplink for downloads of firmware.
@@ -140,7 +139,7 @@ impl Gateway {
         self.stores.set(&entry.name, Arc::downgrade(&store));
         let wear = Wear::new(wear::budget(None, 0), &store, clock);
         let storage = StoreStorage::new(store.clone(), clock, version, Arc::new(Health::default()), wear.clone());
-        let objects = Objects::new(Arc::new(storage)).with("events", Arc::new(evicting_memory(MAX_EVENT_BYTES)));
+        let objects = Objects::new(Arc::new(storage)).with("events", Arc::new(Memory::evicting(MAX_EVENT_BYTES)));
         let source = metrics::BoardMetrics { handle: handle.clone(), node: entry.name.clone() };
         let objects = with_metrics(objects, Box::new(source));
         let references = Arc::new(StoredReferences::new(store.clone(), &dir));
@@ -162,8 +161,7 @@ impl Gateway {
 
         let connect = || async {
             registry.create_default_namespaces().await.map_err(|error| error.to_string())?;
-            husk_node::internal::remote(&self.node, references.clone(), self.data_dir.clone())
-                .map_err(|error| error.to_string())
+            self.node.remote(references.clone(), self.data_dir.clone()).map_err(|error| error.to_string())
         };
         let remote = retry(&entry.name, connect).await;
         add_board(&self.api, api.clone());
@@ -210,7 +208,7 @@ async fn open(dir: PathBuf, on_change: watch::Sender<u64>) -> Result<Opened, Str
 }
 
 fn read_key(path: &Path) -> Result<[u8; 32], String> {
-    PrivateKey::read(path).map(|key| husk_images::internal::key_seed(&key)).map_err(|error| error.to_string())
+    PrivateKey::read(path).map(|key| husk_images::bundle::key_seed(&key)).map_err(|error| error.to_string())
 }
 
 /// Returns the gateway's key once it can be read.

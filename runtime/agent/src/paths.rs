@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use husk_util::internal::parent_dir;
+use husk_util::parent_dir;
 
 /// The directory of the system service's configuration.
 const CONFIG_DIR: &str = "/etc/husk";

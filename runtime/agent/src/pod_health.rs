@@ -1,9 +1,9 @@
 //! The health of a pod, which a system or settings on trial must preserve.
 
-use husk_api::internal::health::{Activity, Observation};
-use husk_api::internal::trial::WORKING_CONDITION;
-use husk_api::internal::view;
+use husk_api::health::{Activity, Observation};
 use husk_api::replica::is_replica;
+use husk_api::trial::WORKING_CONDITION;
+use husk_api::view;
 use husk_update::PodHealth;
 use serde_json::Value;
 

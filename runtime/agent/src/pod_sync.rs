@@ -17,23 +17,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use husk_api::Gates;
-use husk_api::internal::view;
 use husk_api::static_pod::file;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
+use husk_api::{Gates, view};
+use husk_apiserver::{Key, Object, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
 use husk_node::container::log_store::LogStore;
 use husk_node::net::NodeAddresses;
-use husk_node::{NodeUpdate, PodState};
-use husk_util::internal::{RestartableLoop, idle};
+use husk_node::{Kubelet, NodeUpdate, PodState};
+use husk_util::{RestartableLoop, idle};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, sleep_until};
 
 use crate::DaemonConfig;
 use crate::health::Health;
-use crate::node::LocalNode;
 use crate::pod_object::{State, is_mirror, node_uid, uid_of};
 use crate::pod_sync::listing::{Listed, Listing};
 use crate::pod_sync::status_queue::StatusQueue;
@@ -48,7 +45,7 @@ const CHANGES_PER_TURN: usize = 1024;
 /// The controller that keeps Pod objects and the node in sync.
 pub(crate) struct PodSync {
     /// Dereferences to `husk_node::Kubelet`, which has the methods that are called here.
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     objects: Objects,
     wall: Arc<WallClock>,
     /// The directory against which the image paths of API pods are resolved.
@@ -84,7 +81,7 @@ struct KnownPod {
 impl PodSync {
     /// Creates the controller. `restored` holds the objects of the pods that the node already has, in any state.
     pub(crate) fn new(
-        node: Arc<LocalNode>,
+        node: Arc<Kubelet>,
         objects: Objects,
         wall: Arc<WallClock>,
         config: &DaemonConfig,

@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use husk_apiserver::internal::Restart;
+use husk_apiserver::Restart;
 use tokio::sync::watch;
 
 use crate::inspector::files::is_board;

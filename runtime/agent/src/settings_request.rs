@@ -1,16 +1,17 @@
 //! The objects through which a client submits a settings document, to a cluster or to the API of one node.
 
 use husk_api::Settings;
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY};
-use husk_images::internal::{Document, digest};
+use husk_images::Digest;
+use husk_images::bundle::Document;
 use serde_json::{Value, json};
 
 /// Returns the name and the content of the Secret for a signed file. A document may hold passwords, so it is not in an
 /// annotation, which every reader of Nodes would see.
 pub fn settings_secret(version: u64, file: &Value) -> (String, Value) {
     let content = file.to_string();
-    let name = format!("settings-{version}-{}", &digest(content.as_bytes()).hex()[..12]);
+    let name = format!("settings-{version}-{}", &Digest::of(content.as_bytes()).hex()[..12]);
 
     let secret = json!({"metadata": {"name": name}, "immutable": true, "stringData": {SETTINGS_KEY: content}});
     (name, secret)
@@ -55,7 +56,7 @@ pub fn settings_annotations(node: &Value, secret: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use husk_images::internal::Extension;
+    use husk_images::bundle::Extension;
 
     use super::*;
 

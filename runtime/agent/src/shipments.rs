@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use husk_api::internal::bundle::IMAGES_ANNOTATION;
-use husk_api::internal::{trial, view};
-use husk_images::StoreError;
-use husk_images::bundle::ForNode;
-use husk_images::internal::{Shipment, known_shipments, rebind};
+use husk_api::bundle::IMAGES_ANNOTATION;
+use husk_api::{trial, view};
+use husk_images::bundle::{ForNode, known_shipments, rebind};
+use husk_images::{Shipment, StoreError};
 use husk_store::{Scope, Store};
 
 /// The resources whose objects can outlast their release, each with the path of its pod or pod template.

@@ -16,9 +16,8 @@ use std::process::{Command, Stdio};
 use async_trait::async_trait;
 use bytes::Bytes;
 use husk_apiserver::{Objects, SystemUpdates};
-use husk_update::internal::WORKER_SOCKET;
-use husk_update::{Operation, Reply, RunDir, Status, WORKER_SUBCOMMAND};
-use husk_util::internal::supervise;
+use husk_update::{Operation, Reply, RunDir, Status, WORKER_SOCKET, WORKER_SUBCOMMAND};
+use husk_util::supervise;
 use tokio::sync::{mpsc, watch};
 
 /// Starts the worker processes of a board.

@@ -1,7 +1,7 @@
 //! The agent's background tasks.
 
 use husk_apiserver::BoxFuture;
-use husk_util::internal::{inherit, supervise};
+use husk_util::{inherit, supervise};
 use tokio::task::JoinSet;
 
 /// Background tasks. Each returns its name if it ends.

@@ -2,9 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use husk_agent::{Agent, AgentBuilder, AgentExit, Configuration, Daemon, DaemonConfig};
+use husk_agent::{Agent, AgentBuilder, AgentExit, Configuration, Daemon};
 use husk_node::NodeUpdate;
 use husk_test_support::async_wait::within;
 use husk_test_support::installation::assert_embedded_pod_switches_lamp;
@@ -59,28 +58,6 @@ async fn builder_keeps_allowed_host_paths() {
 
     let again = builder(dir.path(), "").start().await.expect("the store and the socket are free");
     again.shut_down().await.expect("a clean shutdown");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn daemon_options_keep_allowed_host_paths() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let config = DaemonConfig {
-        node: Configuration::default().kubelet_config(&dir.path().join("data")),
-        socket: dir.path().join("api.sock"),
-        listen: None,
-        secure_listen: None,
-        static_pods: None,
-        bundles: None,
-        shutdown_grace: Duration::ZERO,
-        shutdown_grace_critical: Duration::ZERO,
-        max_pods: 10,
-        gates: husk_api::Gates::default(),
-    };
-    let options = Configuration::from_yaml(CONFINED).expect("valid").daemon_options();
-    let daemon = Daemon::start_with_options(config, options).await.expect("started");
-
-    assert_rejects_host_path(&daemon, dir.path()).await;
-    daemon.shut_down().await.expect("a clean shutdown");
 }
 
 #[tokio::test]

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::{LocalNode, StaticPods, StaticPodsConfig};
+use husk_agent::{StaticPods, StaticPodsConfig};
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, Phase};
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
+use husk_node::{Kubelet, KubeletConfig, NodeUpdate};
 use tokio::sync::broadcast::Receiver;
 
 /// Sleeps forever. Busy guests would delay the tests' file operations beyond the debounce time.
@@ -28,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node with a manifest directory, and the updates received from it.
 struct Fixture {
     dir: PathBuf,
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     pods: StaticPods,
     updates: Receiver<NodeUpdate>,
     seen: Vec<NodeUpdate>,
@@ -44,17 +43,8 @@ impl Fixture {
         fs::create_dir(&dir).expect("made");
         let guest = dir.join("endless.wat");
         fs::write(guest, GUEST).expect("written");
-        let config = KubeletConfig {
-            data_dir: place.path().join("data"),
-            cache_dir: None,
-            images: ImageTable::new([]),
-            images_config: ImagesConfig::default(),
-            devices: Peripherals::default(),
-            references: Arc::new(MemoryReferences::default()),
-            node_name: "Edge-7".into(),
-            limits: NodeLimits::default(),
-        };
-        let node = Arc::new(LocalNode::start(config).expect("an agent"));
+        let config = KubeletConfig::new(place.path().join("data"), "Edge-7");
+        let node = Arc::new(Kubelet::start(config, None).expect("an agent"));
         let updates = node.watch();
         let settings = StaticPodsConfig {
             check: Duration::from_millis(500),

@@ -11,11 +11,11 @@ use crate::decode::{self, Decoded, Document, NetworkDocument, Reader};
 use crate::defaults::{default_endpoint_slice, default_endpoints, default_network_policy};
 use crate::gates::Gates;
 use crate::network::{NetworkObjects, prepare_service};
-use crate::object::{Object, pod_of};
 use crate::problem::Problem;
 use crate::schema::{Kind, Runner};
 use crate::tree::Node;
 use crate::typed::typed;
+use crate::typed_object::{Object, pod_of};
 use crate::validate::{ErrorKind, FieldError, ObjectRules, validate_pod_with};
 use crate::{DEFAULT_NAMESPACE, Written, default_pod};
 

@@ -1,180 +1,87 @@
-//! A JSON parser that tracks line numbers and, like kubectl, accepts concatenated objects.
-//!
-//! The YAML parser accepts most JSON, but not concatenated objects or all escapes, and it is slower on long lines.
+//! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
 
-use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use crate::tree::{Entry, MAX_DEPTH, MAX_VALUES, Node, Value};
+use crate::view;
 
-/// Parses concatenated JSON values. Returns `None` if the text is not JSON, for example flow-style YAML.
-pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {
-    documents_at(text, 1)
+/// Go's zero time, which stands for an unset time in a typed object. Kubernetes encodes it as null.
+pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
+/// Returns a JSON string, or `""` for any other value.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
-/// Like [`documents`], for a text that starts on the given line of a file.
-pub(crate) fn documents_at(text: &str, line: usize) -> Option<Vec<(usize, Node)>> {
-    let mut scanner = Scanner { text, offset: 0, line, values: 0 };
-    let mut documents = Vec::new();
-    while scanner.peek().is_some() {
-        let node = scanner.value(0)?;
-        documents.push((documents.len() + 1, node));
-    }
-    Some(documents)
+/// Returns the items of a JSON array, or none for any other value.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Returns the text after a leading JSON value.
-pub(crate) fn after_value(text: &str) -> Option<&str> {
-    let mut scanner = Scanner { text, offset: 0, line: 1, values: 0 };
-    scanner.value(0)?;
-    text.get(scanner.offset..)
+/// Like [`items`], for changing a field that may be missing.
+pub(crate) fn items_mut(value: Option<&mut Value>) -> &mut [Value] {
+    value.and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
-struct Scanner<'a> {
-    text: &'a str,
-    offset: usize,
-    line: usize,
-    /// Number of values parsed so far, limited to `MAX_VALUES`.
-    values: usize,
+/// Returns the strings of a JSON array.
+pub fn texts(value: &Value) -> Vec<&str> {
+    items(value).iter().map(text).collect()
 }
 
-impl<'a> Scanner<'a> {
-    /// Skips whitespace and returns the next byte without consuming it.
-    fn peek(&mut self) -> Option<u8> {
-        loop {
-            let byte = *self.text.as_bytes().get(self.offset)?;
-            match byte {
-                b'\n' => self.line += 1,
-                b' ' | b'\t' | b'\r' => {}
-                _ => return Some(byte),
-            }
-            self.offset += 1;
-        }
-    }
-
-    fn take(&mut self, expected: u8) -> Option<()> {
-        (self.peek()? == expected).then(|| self.offset += 1)
-    }
-
-    fn value(&mut self, depth: usize) -> Option<Node> {
-        self.values += 1;
-        // If a limit is exceeded, fall back to the YAML parser, which reports the error.
-        if depth > MAX_DEPTH || self.values > MAX_VALUES {
-            return None;
-        }
-        let first = self.peek()?;
-        let line = self.line;
-        let value = match first {
-            b'{' => Value::Map(self.map(depth)?),
-            b'[' => Value::List(self.list(depth)?),
-            b'"' => Value::Str(self.string()?),
-            _ => self.word()?,
-        };
-        Some(Node { line, value })
-    }
-
-    fn list(&mut self, depth: usize) -> Option<Vec<Node>> {
-        self.take(b'[')?;
-        let mut items = Vec::new();
-        if self.take(b']').is_some() {
-            return Some(items);
-        }
-        loop {
-            items.push(self.value(depth + 1)?);
-            if self.take(b',').is_none() {
-                return self.take(b']').map(|()| items);
-            }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Option<Vec<Entry>> {
-        self.take(b'{')?;
-        let mut entries = Vec::new();
-        if self.take(b'}').is_some() {
-            return Some(entries);
-        }
-        loop {
-            self.peek()?;
-            let line = self.line;
-            let key = self.string()?;
-            self.take(b':')?;
-            entries.push(Entry { key, line, value: self.value(depth + 1)? });
-            if self.take(b',').is_none() {
-                return self.take(b'}').map(|()| entries);
-            }
-        }
-    }
-
-    fn string(&mut self) -> Option<String> {
-        self.take(b'"')?;
-        let start = self.offset - 1;
-        loop {
-            match *self.text.as_bytes().get(self.offset)? {
-                b'"' => break,
-                b'\\' => self.offset += 2,
-                _ => self.offset += 1,
-            }
-        }
-        self.offset += 1;
-        let token = self.text.get(start..self.offset)?;
-        parsed(token).or_else(|| with_unpaired_surrogates(token))
-    }
-
-    fn word(&mut self) -> Option<Value> {
-        let rest = &self.text.as_bytes()[self.offset..];
-        let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
-        let length = rest.iter().take_while(|byte| is_part(byte)).count();
-        let word = self.text.get(self.offset..self.offset + length)?;
-        self.offset += length;
-        match word {
-            "null" => Some(Value::Null),
-            "true" => Some(Value::Bool(true)),
-            "false" => Some(Value::Bool(false)),
-            _ => parsed(word).map(Value::Int).or_else(|| parsed(word).map(Value::Float)),
-        }
-    }
+/// Returns an object's `metadata.name`.
+pub fn name(object: &Value) -> &str {
+    view::meta(object).name()
 }
 
-/// Parses a string or number token with `serde_json`.
-fn parsed<T: DeserializeOwned>(text: &str) -> Option<T> {
-    serde_json::from_str(text).ok()
+/// Returns an object's `metadata.uid`.
+pub fn uid(object: &Value) -> &str {
+    view::meta(object).uid()
 }
 
-/// Parses a string token in which escapes denote unpaired surrogates. As in Go, they become U+FFFD.
-fn with_unpaired_surrogates(token: &str) -> Option<String> {
-    let mut rest = token.get(1..token.len() - 1).filter(|text| text.bytes().all(|byte| byte >= b' '))?;
-    let mut units = Vec::new();
-    while let Some((text, escape)) = rest.split_once('\\') {
-        units.extend(text.encode_utf16());
-        let (escape, after) = escape.split_at_checked(if escape.starts_with('u') { 5 } else { 1 })?;
-        match escape.strip_prefix('u').filter(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit())) {
-            Some(hex) => units.push(u16::from_str_radix(hex, 16).ok()?),
-            None => units.extend(parsed::<String>(&format!("\"\\{escape}\""))?.encode_utf16()),
-        }
-        rest = after;
+/// Returns whether an object is being deleted.
+pub fn is_terminating(object: &Value) -> bool {
+    view::meta(object).is_terminating()
+}
+
+/// Returns whether a pod's phase is terminal.
+pub fn has_finished(pod: &Value) -> bool {
+    view::Pod::new(pod).has_finished()
+}
+
+/// Applies a JSON merge patch (RFC 7386).
+pub fn merge_patch(object: &mut Value, patch: &Value) {
+    let Value::Object(fields) = patch else { return object.clone_from(patch) };
+    if !object.is_object() {
+        *object = serde_json::Map::new().into();
     }
-    units.extend(rest.encode_utf16());
-    Some(String::from_utf16_lossy(&units))
+    for (key, value) in fields {
+        match object.as_object_mut() {
+            Some(object) if value.is_null() => drop(object.remove(key)),
+            _ => merge_patch(&mut object[key], value),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
-    fn concatenated_objects_keep_line_numbers() {
-        let documents = documents("{\"a\": [1, -2.5,\n null],\n \"b\": \"\\ud83d\\ude00\"}\n{}").unwrap();
-        assert_eq!(documents.len(), 2);
-        let (_, first) = &documents[0];
-        assert_eq!(first.text("b"), Some("😀"));
-        assert_eq!((first.line_of("a"), first.line_of("a[2]"), first.line_of("b")), (1, 2, 3));
-        assert_eq!(documents[1].1.line, 4);
-    }
-
-    #[test]
-    fn invalid_json_is_left_to_yaml_parser() {
-        for text in ["{a: 1}", "{\"a\": 1,}", "[1", "a: 1", "\"a", "\"\\", "{\"a\" 1}", "01", "1 2 x", "{\"a\": é}"] {
-            assert!(documents(text).is_none(), "{text}");
+    fn merge_patch_matches_rfc_examples() {
+        for (object, patch, result) in [
+            (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": "b", "b": "c"}), json!({"a": null}), json!({"b": "c"})),
+            (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
+            (json!({"a": {"b": "c"}}), json!({"a": {"b": "d", "c": null}}), json!({"a": {"b": "d"}})),
+            (json!({"a": [{"b": "c"}]}), json!({"a": [1]}), json!({"a": [1]})),
+            (json!({"e": null}), json!({"a": 1}), json!({"e": null, "a": 1})),
+            (json!([1, 2]), json!({"a": "b", "c": null}), json!({"a": "b"})),
+            (json!({}), json!({"a": {"bb": {"ccc": null}}}), json!({"a": {"bb": {}}})),
+        ] {
+            let mut patched = object.clone();
+            merge_patch(&mut patched, &patch);
+            assert_eq!(patched, result, "{object} with {patch}");
         }
-        assert!(documents(&"[".repeat(100_000)).is_none());
     }
 }

@@ -4,9 +4,9 @@
 
 use serde_json::Value;
 
-use crate::object::template_path;
+use crate::json::{items, text};
 use crate::schema::{NO_CERTIFICATE, NO_TRUST_BUNDLE};
-use crate::untyped::{items, text};
+use crate::typed_object::template_path;
 use crate::{ErrorKind, FieldError};
 
 /// The reason why a static pod may not project a token.

@@ -6,11 +6,11 @@
 use serde_json::Value;
 
 use crate::containers::TLS_ANNOTATION;
+use crate::json::{items, text};
 use crate::keys::{self, Warning, get, join};
-use crate::object::content_digest;
 use crate::parse_settings;
 use crate::settings::spelling::Spelling;
-use crate::untyped::{items, text};
+use crate::typed_object::content_digest;
 use crate::workload_name::workload_name;
 
 /// The annotations whose values are YAML.

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value as Json;
 
-use crate::json;
+use crate::json_parser;
 use crate::lenient::typed_leniently;
 use crate::problem::Problem;
 use crate::scalar::{Dialect, replace_invalid_bytes};
@@ -86,7 +86,7 @@ pub enum JsonError {
 /// Parses one JSON value without a schema. As in Go, each byte of a string that is not UTF-8 becomes U+FFFD.
 pub fn parse_json(bytes: &[u8]) -> Result<RawObject, JsonError> {
     let text = &*replace_invalid_bytes(bytes);
-    let parse = || json::documents(text).filter(|documents| documents.len() == 1)?.pop().map(|(_, node)| node);
+    let parse = || json_parser::documents(text).filter(|documents| documents.len() == 1)?.pop().map(|(_, node)| node);
     let object = parse().and_then(|node| match node.into_unique_json() {
         Some(value) => Some(RawObject { value, repeated: Vec::new() }),
         // Only a document with duplicate keys pays for their paths.

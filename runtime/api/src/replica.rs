@@ -13,7 +13,6 @@ pub const FINALIZER: &str = "husk.dev/replica";
 
 /// The annotation of a pod that the node starts again after an eviction. The replica of a pod with the restart policy
 /// Always has it until the pod has a terminal phase in the cluster.
-#[doc(hidden)]
 pub const RESTART_IF_EVICTED: &str = "husk.dev/restart-if-evicted";
 
 /// The annotation that marks a static pod, whose manifest may contain any other annotation.
@@ -25,7 +24,6 @@ pub fn is_replica(object: &Value) -> bool {
 }
 
 /// Like [`is_replica`], for a view of the metadata.
-#[doc(hidden)]
 pub fn has_replica_mark(meta: view::ObjectMeta<'_>) -> bool {
     let annotations = meta.annotations().json();
     annotations.get(ANNOTATION).as_str().is_some() && !annotations.get(CONFIG_SOURCE).is_set()
@@ -38,33 +36,25 @@ pub fn is_replica_metadata(metadata: &ObjectMeta) -> bool {
 
 /// The annotation of a pod that keeps running after its deletion, until its successor can start. The value is `true`, or
 /// the time for which the node waits for a successor to appear.
-#[doc(hidden)]
 pub const HAND_OVER: &str = "husk.dev/hand-over";
 
 /// The annotation of a replica that runs on under [`HAND_OVER`], although the cluster has deleted its pod.
-#[doc(hidden)]
 pub const HELD: &str = "husk.dev/held";
 
 /// The annotation with the address at which the pods on the same device reach a pod of the cluster.
-#[doc(hidden)]
 pub const LOCAL_IP: &str = "husk.dev/local-ip";
 
 /// The annotation of a Node with the name of the Secret that holds its settings document.
-#[doc(hidden)]
 pub const SETTINGS: &str = "husk.dev/settings";
 
 /// The annotation of a Node that counts the requests for settings. A higher number repeats a reverted trial.
-#[doc(hidden)]
 pub const SETTINGS_ATTEMPT: &str = "husk.dev/settings-attempt";
 
 /// The namespace of the Secrets with settings documents.
-#[doc(hidden)]
 pub const SETTINGS_NAMESPACE: &str = "husk-system";
 
 /// The key of the document in such a Secret.
-#[doc(hidden)]
 pub const SETTINGS_KEY: &str = "settings.json";
 
 /// The annotation in which a Node reports its keys, CAs and settings, in JSON.
-#[doc(hidden)]
 pub const DEVICE: &str = "husk.dev/device";

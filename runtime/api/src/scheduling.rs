@@ -20,7 +20,6 @@ const RUNTIMES: [&str; 14] = [
 
 /// A decoded object and the diagnostics for its fields.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Reading {
     /// The object, with known fields only.
     pub object: Value,

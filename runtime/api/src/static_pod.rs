@@ -8,12 +8,12 @@ use husk_core::io::PodUid;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::internal::bundle::{DATA_ANNOTATION, Head, IMAGES_ANNOTATION};
+use crate::bundle::{DATA_ANNOTATION, Head, IMAGES_ANNOTATION};
 use crate::k8s::{Pod, Toleration};
 use crate::manifest::{Entry, Manifest, content_digest, template_path};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem, missing_files};
 
-pub use crate::internal::bundle::{BUNDLE_PREFIX, images_line};
+pub use crate::bundle::{BUNDLE_PREFIX, images_line};
 
 /// Maximum number of warnings that are logged per file. `husk check` shows all of them.
 const MAX_WARNINGS: usize = 20;
@@ -150,7 +150,6 @@ pub struct Source<'a> {
 
 impl Source<'_> {
     /// Returns the head of the file, which is empty unless the file is that of a bundle.
-    #[doc(hidden)]
     pub fn head(&self) -> Head<'_> {
         if self.file.starts_with(BUNDLE_PREFIX) { Head::new(self.text) } else { Head::default() }
     }

@@ -4,11 +4,9 @@
 pub const VERSION_LABEL: &str = "husk.dev/system-version";
 
 /// The label with the version that a reset would boot. It changes when an update is committed.
-#[doc(hidden)]
 pub const COMMITTED_LABEL: &str = "husk.dev/committed-version";
 
 /// The label with the name of the board.
-#[doc(hidden)]
 pub const BOARD_LABEL: &str = "husk.dev/board";
 
 /// The annotation with the update status in JSON. Only the Node of a board with A/B slots has it.

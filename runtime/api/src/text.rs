@@ -6,7 +6,6 @@ use husk_text::text::{self, NotText};
 
 /// Reason why [`decode_text`] rejected a file. The message continues a sentence that starts with the file's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum EncodingError {
     /// The file is UTF-32, which kubectl rejects too.
     #[error("is encoded as UTF-32: save it as UTF-8")]

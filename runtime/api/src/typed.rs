@@ -20,9 +20,9 @@ use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAcc
 use serde_json::{Number, Value};
 
 pub use self::normalize::normalize;
+use crate::json::ZERO_TIME;
 use crate::scalar::{self, Dialect};
 use crate::tree;
-use crate::untyped::ZERO_TIME;
 
 /// Maximum memory for the list items of an incoming object. The three bytes `{},` can decode to several kilobytes.
 const MAX_ITEM_BYTES: usize = 32 << 20;

@@ -1,7 +1,7 @@
 //! The warning about workloads that cannot roll on one node.
 
-use husk_api::internal::warnings::blocked_rollouts;
 use husk_api::manifest::{Audience, Reader};
+use husk_api::warnings::blocked_rollouts;
 use husk_api::{Gates, Problem};
 
 const PORT: &str = "ports: [{containerPort: 80, hostPort: 8080}]";

@@ -25,7 +25,6 @@ pub trait Backend: Send + Sync + 'static {
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError>;
 
     /// Like [`logs`](Self::logs), but may leave out the lines before `tail`.
-    #[doc(hidden)]
     async fn log_tail(
         &self,
         target: Target<'_>,

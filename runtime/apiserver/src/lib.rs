@@ -17,13 +17,12 @@
 
 mod access;
 mod backend;
-mod compat;
 pub mod controllers;
 mod http;
 mod manifests;
 mod metadata;
 mod objects;
-mod preparation;
+pub mod preparation;
 mod quota;
 mod registry;
 mod resource;
@@ -37,68 +36,53 @@ pub mod websocket;
 pub use access::authority::Authority;
 pub use access::token_file::{ListedToken, TokenFile};
 pub use access::tokens::TokenClaims;
-pub use backend::{Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Metrics, Streams, Target, TerminalSize};
-pub use backend::{NodeUsage, PodUsage, Usage};
-#[allow(deprecated)]
-pub use compat::*;
+pub use backend::{
+    Attached, Backend, BoxFuture, Exit, LogLine, LogSource, LogTail, Metrics, NodeUsage, PodUsage, Streams, Target,
+    TerminalSize, Usage,
+};
+pub use controllers::runner::{Controller, Next, Watches, run_controller};
 pub use http::api::{Api, Check};
+pub use http::backup::{Backups, Claims, Existing, set_backups};
+pub use http::bind::listen;
+pub use http::boards::add_board;
 pub use http::credentials::Credentials;
+pub use http::exposition::{Exposition, Family, Sample};
 pub use http::kubelet::KubeletAccess;
+pub use http::kubelet::device::{Restart, Restarter, set_restarter};
+pub use http::protobuf::responses::{protobuf_event, protobuf_response};
+pub use http::proxy::scrape::scrape_pods;
 pub use http::respond::{Payload, Response};
 pub use http::serve::{Listener, serve_connections, serve_kubelet, serve_one};
 pub use http::status_page::Inspector;
 pub use http::system_update::SystemUpdates;
+pub use http::uploads::{BundleAction, BundleCommand, Upload, UploadKind, Uploads, set_uploads};
+pub use husk_api::object::Object;
 pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
-pub use objects::node_object::{NodeCondition, NodeReport, NodeReportOptions};
+pub use objects::extended_resources::extended_resources;
+pub use objects::node_object::{ACKNOWLEDGE_LOSS, NodeCondition, NodeReport, NodeReportOptions};
 pub use registry::services::ServiceConfig;
 pub use registry::{
-    DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
+    DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, Stored, WriteOptions, Written,
 };
 pub use resource::{Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource};
 pub use resources::access::SERVICE_ACCOUNTS;
+pub use resources::pods::mirrors::static_pod_uid;
+pub use resources::versions::{is_alias, to_stored_version};
 pub use resources::workloads::{
     CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, POD_TEMPLATES, REPLICA_SETS,
     REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
-pub use resources::{BUDGETS, COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME_CLASSES};
-pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
-pub use resources::{ENDPOINT_SLICES, ENDPOINTS, NETWORK_POLICIES, SERVICES};
-pub use resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
-pub use resources::{STATIC_POD_UID, node_pod_uid};
+pub use resources::{
+    BUDGETS, COMPOSITE_POD_GROUPS, CONFIG_MAPS, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, NODE_METRICS,
+    NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, POD_GROUPS, POD_METRICS, PODS, PRIORITY_CLASSES, RESOURCES,
+    RUNTIME_CLASSES, SECRETS, SERVICES, STATIC_POD_UID, STORAGE_CLASSES, node_pod_uid,
+};
 pub use status::{ApiError, Cause};
-pub use storage::changes::{Change, Changes, Feed, Watch};
+pub use storage::changes::{Change, Feed, Watch};
 pub use storage::memory::Memory;
-pub use storage::packed::PackedMemory;
-pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageError, revision_of, set_revision};
-
-/// Items for Husk's other crates. They are not covered by the compatibility promise.
-#[doc(hidden)]
-pub mod internal {
-    /// The preparation of a pod's successor.
-    pub mod preparation {
-        pub use crate::preparation::{Entry, Preparation, Preparer, Stage};
-    }
-
-    pub use crate::backend::LogTail;
-    pub use crate::controllers::runner::{Controller, Next, Watches, run_controller};
-    pub use crate::storage::LAST_APPLIED;
-    pub use husk_api::internal::object::Object;
-
-    pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
-    pub use crate::http::bind::listen;
-    pub use crate::http::boards::add_board;
-    pub use crate::http::exposition::{Exposition, Family, Sample};
-    pub use crate::http::kubelet::device::{Restart, Restarter, set_restarter};
-    pub use crate::http::protobuf::responses::{protobuf_event, protobuf_response};
-    pub use crate::http::proxy::scrape::scrape_pods;
-    pub use crate::http::uploads::{BundleAction, BundleCommand, Upload, UploadKind, Uploads, set_uploads};
-    pub use crate::objects::extended_resources::extended_resources;
-    pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
-    pub use crate::registry::Stored;
-    pub use crate::resources::pods::mirrors::static_pod_uid;
-    pub use crate::resources::versions::{is_alias, to_stored_version};
-    pub use crate::storage::packed::evicting_memory;
-    pub use crate::storage::{Snapshot, Update, load, not_readable, parsed, parsed_with_status};
-}
+pub use storage::{
+    Expected, Key, LAST_APPLIED, Page, Scope, Shared, Snapshot, Storage, StorageError, Update, load, not_readable,
+    parsed, parsed_with_status, revision_of, set_revision,
+};

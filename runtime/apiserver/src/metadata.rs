@@ -1,7 +1,8 @@
 //! Helpers for the `metadata` of objects: timestamps, labels and deletion state.
 
-use husk_api::internal::object::Object;
-use husk_api::internal::view::{self, Json, ObjectMeta};
+use husk_api::object::Object;
+use husk_api::view;
+use husk_api::view::{Json, ObjectMeta};
 use husk_core::selector::Labels;
 use husk_core::time::Instant;
 use jiff::Timestamp;

@@ -12,8 +12,8 @@ pub(crate) mod reservations;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-use husk_api::internal::object::canonical_status;
-use husk_util::internal::task::BoxFuture;
+use husk_api::object::canonical_status;
+use husk_util::task::BoxFuture;
 use serde_json::Value;
 
 use crate::metadata::{can_remove, now};
@@ -90,28 +90,26 @@ impl Objects {
 
     /// Returns an object, if it exists.
     pub async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        self.storage(&key.resource).get(key).await
+        Ok(self.read(key).await?.map(parsed))
     }
 
     /// Lists all objects in a scope.
     pub async fn list(&self, scope: &Scope) -> Result<Page, StorageError> {
-        self.storage(&scope.resource).list(scope, None).await
+        let snapshot = self.snapshot(scope).await?;
+        Ok(Page { revision: snapshot.revision, items: snapshot.map(|it| it.map(parsed)).collect::<Result<_, _>>()? })
     }
 
     /// Like [`get`](Self::get), without parsing the object.
-    #[doc(hidden)]
     pub async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
         self.storage(&key.resource).read(key).await
     }
 
     /// Lists a scope. Each object is loaded when it is reached.
-    #[doc(hidden)]
     pub async fn snapshot(&self, scope: &Scope) -> Result<Snapshot, StorageError> {
         self.storage(&scope.resource).snapshot(scope, None).await
     }
 
     /// Loads all objects in a scope, without parsing them.
-    #[doc(hidden)]
     pub async fn read_all(&self, scope: &Scope) -> Result<Vec<Object>, StorageError> {
         self.snapshot(scope).await?.into_vec()
     }
@@ -122,7 +120,6 @@ impl Objects {
     }
 
     /// Watches a scope for changes from now on.
-    #[doc(hidden)]
     pub fn watch_from_now(&self, scope: Scope) -> Result<Watch, StorageError> {
         let storage = self.storage(&scope.resource);
         storage.watch(scope, storage.revision())
@@ -134,7 +131,6 @@ impl Objects {
     }
 
     /// Like [`create`](Self::create), without parsing the result.
-    #[doc(hidden)]
     pub fn insert<'a>(&'a self, key: &'a Key, object: Value) -> BoxFuture<'a, Result<Object, StorageError>> {
         Box::pin(async move {
             if matches!(&*key.resource, "events" | "events.events.k8s.io") {
@@ -156,7 +152,6 @@ impl Objects {
     }
 
     /// Like [`update`](Self::update), without parsing the result. All callers share its code.
-    #[doc(hidden)]
     pub fn modify<'a>(
         &'a self,
         key: &'a Key,
@@ -188,7 +183,6 @@ impl Objects {
     /// Replaces an object's status, retrying on conflicts. Returns the resulting object, or `None` if it does not exist.
     ///
     /// `change` returns the JSON of the new status, or `None` to keep it. It may be called again with a newer version.
-    #[doc(hidden)]
     pub async fn update_status(
         &self,
         key: &Key,

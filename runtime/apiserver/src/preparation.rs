@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::view;
-use husk_util::internal::Backoff;
-use husk_util::internal::task::{BoxFuture, spawn};
+use husk_api::view;
+use husk_util::Backoff;
+use husk_util::task::{BoxFuture, spawn};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

@@ -62,7 +62,7 @@ pub struct Subresource {
     /// Name, as used in paths.
     pub name: &'static str,
     /// The endpoint that serves the subresource.
-    pub door: Endpoint,
+    pub endpoint: Endpoint,
     /// Group, version and kind of the subresource's payload, if they differ from the parent's.
     pub kind: Option<(&'static str, &'static str, &'static str)>,
     /// Supported verbs.
@@ -72,16 +72,16 @@ pub struct Subresource {
 impl Subresource {
     /// The `status` subresource.
     pub(crate) const STATUS: Self =
-        Self { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
+        Self { name: "status", endpoint: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
 
     /// The `binding` subresource.
     pub(crate) const BINDING: Self =
-        Self { name: "binding", door: Endpoint::Eviction, kind: Some(("", "v1", "Binding")), verbs: &["create"] };
+        Self { name: "binding", endpoint: Endpoint::Binding, kind: Some(("", "v1", "Binding")), verbs: &["create"] };
 
     /// The `proxy` subresource.
     pub(crate) const PROXY: Self = Self {
         name: "proxy",
-        door: Endpoint::Attach,
+        endpoint: Endpoint::Proxy,
         kind: None,
         verbs: &["create", "delete", "get", "patch", "update"],
     };
@@ -96,16 +96,24 @@ pub enum Endpoint {
     Status,
     /// `ephemeralcontainers`.
     EphemeralContainers,
-    /// `resize` of pods and `finalize` of namespaces, which change a part of the spec.
+    /// `resize`.
     Resize,
-    /// `eviction` and `binding`, which act on a pod when a client posts an object of another kind.
+    /// `finalize` of namespaces.
+    Finalize,
+    /// `eviction`.
     Eviction,
+    /// `binding`.
+    Binding,
     /// `log`.
     Log,
     /// `exec`.
     Exec,
-    /// `attach`, `portforward` and `proxy`, which connect to a process that is already running.
+    /// `attach`.
     Attach,
+    /// `portforward`.
+    PortForward,
+    /// `proxy`.
+    Proxy,
     /// `timeline`, a Husk extension.
     Timeline,
 }

@@ -1,6 +1,6 @@
 //! Measures JSON values, and limits the size of the objects that requests produce.
 
-use husk_api::internal::deep_json::MAX_READABLE_DEPTH;
+use husk_api::deep_json::MAX_READABLE_DEPTH;
 use serde_json::Value;
 
 use crate::resource::Resource;

@@ -1,7 +1,6 @@
 //! API errors, returned to clients as `Status` objects with a code, a reason and details.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, view};
 use serde_json::{Map, Value, json};
 
 use crate::resource::Resource;
@@ -57,7 +56,6 @@ impl ApiError {
     }
 
     /// Returns whether a create failed because the name is in use.
-    #[doc(hidden)]
     pub fn is_already_exists(&self) -> bool {
         self.reason == ALREADY_EXISTS
     }
@@ -215,7 +213,7 @@ impl ApiError {
 /// value may be a secret.
 fn rejected_value<'a>(object: &'a Value, error: &FieldError) -> Option<&'a Value> {
     let has_value = [ErrorKind::Invalid, ErrorKind::NotSupported, ErrorKind::Duplicate, ErrorKind::NotFound];
-    // Some details already quote the value. `FieldError` is a released struct, and cannot gain a field for that.
+    // Some details already quote the value.
     if !has_value.contains(&error.kind) || error.detail.starts_with('"') {
         return None;
     }

@@ -1,19 +1,17 @@
 //! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
 //!
-//! Husk passes objects as [`Object`], which holds bytes. The methods with JSON trees are for other programs: a storage
-//! that implements only those gets the others as adapters.
+//! A storage returns each object as an [`Object`], which holds bytes.
 
 pub(crate) mod changes;
 pub(crate) mod memory;
-pub(crate) mod packed;
 mod snapshot;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use husk_api::internal::object::LoadError;
-pub(crate) use husk_api::internal::object::Object;
-use husk_util::internal::run_blocking;
+use husk_api::object::LoadError;
+pub(crate) use husk_api::object::Object;
+use husk_util::run_blocking;
 use serde_json::Value;
 
 pub use self::changes::Update;
@@ -75,43 +73,6 @@ pub struct Page {
     pub items: Vec<Shared>,
 }
 
-/// The objects of a scope at one revision, in the order of their keys. Each is decoded only when it is reached, so a
-/// caller that handles one at a time needs little memory.
-pub struct Scan {
-    /// Revision of the storage at the time of the listing.
-    pub revision: u64,
-    objects: Box<dyn ExactSizeIterator<Item = Result<Shared, StorageError>> + Send + Sync>,
-}
-
-impl Scan {
-    /// Creates a scan over a snapshot of objects.
-    pub fn new(
-        revision: u64,
-        objects: impl ExactSizeIterator<Item = Result<Shared, StorageError>> + Send + Sync + 'static,
-    ) -> Self {
-        Self { revision, objects: Box::new(objects) }
-    }
-
-    /// Decodes all remaining objects.
-    pub fn into_page(self) -> Result<Page, StorageError> {
-        Ok(Page { revision: self.revision, items: self.collect::<Result<_, _>>()? })
-    }
-}
-
-impl Iterator for Scan {
-    type Item = Result<Shared, StorageError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.objects.next()
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.objects.size_hint()
-    }
-}
-
-impl ExactSizeIterator for Scan {}
-
 /// An error of a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
@@ -149,67 +110,35 @@ pub trait Storage: Send + Sync + 'static {
     fn revision(&self) -> u64;
 
     /// Returns an object, if it exists.
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError>;
-
-    /// Lists the objects in a scope in key order, starting after the key `after`.
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError>;
-
-    /// Like [`list`](Self::list), for callers that may not need all objects at once.
-    async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
-        let page = self.list(scope, after).await?;
-        Ok(Scan::new(page.revision, page.items.into_iter().map(Ok)))
-    }
-
-    /// Writes an object and returns it with its new revision.
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError>;
-
-    /// Deletes an object if it has the given revision. Returns its last state with the revision of the deletion.
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError>;
-
-    /// Watches a scope for changes after the revision `since`.
-    fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError>;
-
-    /// Like [`get`](Self::get), without parsing the object.
-    #[doc(hidden)]
-    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
-        Ok(self.get(key).await?.as_deref().map(Object::from_value))
-    }
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError>;
 
     /// Like [`read`](Self::read), but may return a [summary](Object::is_summary), and so never needs the disk.
-    #[doc(hidden)]
     async fn read_summary(&self, key: &Key) -> Result<Option<Object>, StorageError> {
         self.read(key).await
     }
 
-    /// Like [`scan`](Self::scan), without parsing the objects.
-    #[doc(hidden)]
-    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
-        self.list(scope, after).await.map(snapshot_of_page)
-    }
+    /// Lists the objects in a scope in key order, starting after the key `after`.
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError>;
 
-    /// Like [`put`](Self::put), without parsing the result.
-    #[doc(hidden)]
-    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
-        Ok(Object::from_value(&*self.put(key, expected, object).await?))
-    }
+    /// Writes an object and returns it with its new revision.
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError>;
 
     /// Creates an object from its canonical JSON.
-    #[doc(hidden)]
     async fn create_encoded(&self, key: &Key, json: &[u8]) -> Result<(), StorageError> {
         self.write(key, Expected::Absent, parse(json)?).await.map(drop)
     }
 
     /// Replaces the status of an object with this JSON, if the object still has the revision of `current`.
-    #[doc(hidden)]
     async fn write_status(&self, key: &Key, current: &Object, status: Vec<u8>) -> Result<Object, StorageError> {
         self.write(key, Expected::Revision(current.revision()), parsed_with_status(current, &status)?).await
     }
 
-    /// Like [`delete`](Self::delete), without parsing the last state, which is a summary if it cannot be read.
-    #[doc(hidden)]
-    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
-        Ok(Object::from_value(&*self.delete(key, revision).await?))
-    }
+    /// Deletes an object if it has the given revision. Returns its last state with the revision of the deletion, which
+    /// is a summary if it cannot be read.
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError>;
+
+    /// Watches a scope for changes after the revision `since`.
+    fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError>;
 }
 
 /// The annotation in which `kubectl apply` repeats an object. It is empty in a [summary](Object::is_summary).
@@ -232,7 +161,7 @@ fn load_blocking(object: Object) -> Result<Object, StorageError> {
     })
 }
 
-/// Returns the tree of an object, for the methods that return one.
+/// Returns the tree of an object.
 pub fn parsed(object: Object) -> Shared {
     Arc::new(object.to_value())
 }
@@ -251,10 +180,6 @@ pub fn not_readable(error: serde_json::Error) -> StorageError {
 
 fn parse(json: &[u8]) -> Result<Value, StorageError> {
     serde_json::from_slice(json).map_err(not_readable)
-}
-
-fn snapshot_of_page(Page { revision, items }: Page) -> Snapshot {
-    Snapshot::new(revision, items.len(), Arc::new(move |index: usize| Ok(Object::from_value(&items[index]))))
 }
 
 /// Returns `metadata.resourceVersion` as a number, or 0 if it is absent.

@@ -1,6 +1,6 @@
 //! Signs UEFI programs for Secure Boot. A signature is a PKCS #7 `SignedData` (RFC 2315) with SHA-256 and RSA.
 
-use husk_slots::internal::der::certificate_fields;
+use husk_slots::der::certificate_fields;
 use sha2::{Digest as _, Sha256};
 
 use crate::error::Error;

@@ -5,12 +5,11 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use husk_slots::internal::{
-    BootGuard, CARD_SIZE, DiskId, IMAGE_TABLES_END, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, fat_image,
-    write_label,
-};
 use husk_slots::layout::{DATA_START, PartitionTable, SLOT_SIZE};
-use husk_slots::{BootState, Disk, SECTOR_SIZE, Sector};
+use husk_slots::{
+    BootGuard, BootState, CARD_SIZE, Disk, DiskId, IMAGE_TABLES_END, NEW_DATA, Partition, Partitions, SECTOR_SIZE,
+    Scheme, Sector, VENDOR_AREA, fat_image, write_label,
+};
 use husk_update::Slot;
 use sha2::{Digest as _, Sha256};
 

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use husk_slots::internal::{FatFile, LARGE_SLOT_SIZE};
+use husk_slots::{FatFile, LARGE_SLOT_SIZE};
 
 use crate::error::Error;
 

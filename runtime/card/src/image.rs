@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_slots::internal::{KERNEL_FILE, Partition, Partitions, read_fat_tree};
+use husk_slots::{KERNEL_FILE, Partition, Partitions, read_fat_tree};
 use husk_update::{RELEASE_FILE, Release, Slot};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;

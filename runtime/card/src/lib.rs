@@ -1,5 +1,4 @@
-//! Assembles the card and the update of a Linux board from a kit, without a compiler, root or any other program. This
-//! crate has no public API.
+//! Assembles the card and the update of a Linux board from a kit, without a compiler, root or any other program.
 //!
 //! ```text
 //! kit ──▶ system (a slot's image) ──┬─▶ card, with the owner's settings
@@ -23,21 +22,17 @@ mod overlay;
 mod pe;
 mod system;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::authenticode::{Signer, signed_public_key};
-    pub use crate::card::{CardOptions, VendorLoader, write_card, write_small_system};
-    pub use crate::cpio::Archive;
-    pub use crate::device_tree::DeviceTree;
-    pub use crate::drivers::{Device, Drivers, Role};
-    pub use crate::error::Error;
-    pub use crate::files::{Files, read_file, read_tree};
-    pub use crate::image::{CardImage, InstalledSystem};
-    pub use crate::kit::{Kit, KitInfo, Loader, parts};
-    pub use crate::machine::{Firmware, Machine, user_network};
-    pub use crate::modules::{ESSENTIAL, GATEWAY_DRIVERS, Modules};
-    pub use crate::overlay::{KernelOrigin, OverlayEntry, Overlays};
-    pub use crate::pe::section;
-    pub use crate::system::{System, SystemOptions, VendorKernel};
-}
+pub use authenticode::{Signer, signed_public_key};
+pub use card::{CardOptions, VendorLoader, write_card, write_small_system};
+pub use cpio::Archive;
+pub use device_tree::DeviceTree;
+pub use drivers::{Device, Drivers, Role};
+pub use error::Error;
+pub use files::{Files, read_file, read_tree};
+pub use image::{CardImage, InstalledSystem};
+pub use kit::{Kit, KitInfo, Loader, parts};
+pub use machine::{Firmware, Machine, user_network};
+pub use modules::{ESSENTIAL, GATEWAY_DRIVERS, Modules};
+pub use overlay::{KernelOrigin, OverlayEntry, Overlays};
+pub use pe::section;
+pub use system::{System, SystemOptions, VendorKernel};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use husk_slots::internal::LARGE_SLOT_SIZE;
+use husk_slots::LARGE_SLOT_SIZE;
 
 use crate::error::Error;
 use crate::files::{Files, read_file};

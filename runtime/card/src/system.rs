@@ -6,8 +6,8 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use husk_slots::internal::{BUILD_ID, KERNEL_FILE, LABEL_FILE, LARGE_SLOT_SIZE, checksums, fat_image, label};
 use husk_slots::layout::SLOT_SIZE;
+use husk_slots::{BUILD_ID, KERNEL_FILE, LABEL_FILE, LARGE_SLOT_SIZE, checksums, fat_image, label};
 use husk_update::{RELEASE_FILE, Release, Version};
 use sha2::{Digest as _, Sha256};
 

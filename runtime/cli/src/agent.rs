@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::Prepared;
-use husk_agent::{AgentBuilder, AgentExit, Configuration, LocalNode};
-use husk_util::internal::Supervisor;
+use husk_agent::{AgentBuilder, AgentExit, Configuration, Prepared};
+use husk_node::Kubelet;
+use husk_util::Supervisor;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -91,16 +91,16 @@ impl Agent {
             Ok(prepared) => prepared,
             Err(reason) => return exit(reason),
         };
-        crate::agent_user::warn_if_foreign(&prepared.settings.config.node.data_dir);
+        crate::agent_user::warn_if_foreign(&prepared.settings.node.data_dir);
         self.confinement.apply(&prepared.settings);
 
-        let runtime = husk_util::internal::agent_runtime().context("cannot start the async runtime")?;
+        let runtime = husk_util::agent_runtime().context("cannot start the async runtime")?;
 
         // After the start, which has the deepest calls, only signals and failures wake this thread.
         let mut serving = serve_boxed(prepared);
         let result = runtime.block_on(std::future::poll_fn(move |context| {
             let poll = std::hint::black_box(serving.as_mut()).poll(context);
-            husk_util::internal::trim_stack();
+            husk_util::trim_stack();
             poll
         }));
 
@@ -174,7 +174,7 @@ async fn serve(prepared: Prepared) -> Result<ExitCode> {
         }
     });
 
-    let socket = prepared.settings.config.socket.clone();
+    let socket = prepared.settings.socket.clone();
     let mut agent = match prepared.start(&mut stop).await {
         Ok(Some(agent)) => agent,
         Ok(None) => return Ok(ExitCode::SUCCESS),
@@ -248,7 +248,7 @@ fn notify_systemd(state: NotifyState<'_>) {
 ///
 /// Holds only a weak reference: the node keeps the state store open, and only its sole owner can close the store
 /// cleanly.
-async fn feed_watchdog(node: Weak<LocalNode>, supervisor: Supervisor) {
+async fn feed_watchdog(node: Weak<Kubelet>, supervisor: Supervisor) {
     let Some(watchdog_timeout) = sd_notify::watchdog_enabled() else { return };
     let mut ticks = tokio::time::interval(watchdog_timeout / 3);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -272,17 +272,11 @@ pub(crate) fn parse_uptime(text: &str) -> Result<Duration, String> {
     Ok(uptime.unsigned_abs())
 }
 
-/// Parses `HUSK_LOG`.
-///
-/// Unless they are named, `husk_images` and `husk_node` get the level of `husk_agent`, which contained them in released versions, and
-/// `tungstenite` is off, because it logs the contents of `exec` and `attach` sessions.
+/// Parses `HUSK_LOG`. `tungstenite` is off unless it is named, because it logs the contents of `exec` and `attach` sessions.
 fn log_filter(text: &str) -> Option<Targets> {
     let targets: Targets = text.parse().ok()?;
-    let level_of = |name: &str| targets.iter().find_map(|(target, level)| (target == name).then_some(level));
-    let agent = level_of("husk_agent");
-    let defaults = [("husk_images", agent), ("husk_node", agent), ("tungstenite", Some(LevelFilter::OFF))];
-    let added = defaults.map(|(name, default)| Some((name, level_of(name).or(default)?)));
-    Some(targets.with_targets(added.into_iter().flatten()))
+    let is_named = targets.iter().any(|(target, _)| target == "tungstenite");
+    Some(if is_named { targets } else { targets.with_target("tungstenite", LevelFilter::OFF) })
 }
 
 #[cfg(test)]
@@ -295,14 +289,6 @@ mod tests {
     fn uptime_must_be_positive() {
         assert_eq!(parse_uptime("1h"), Ok(Duration::from_secs(3600)));
         assert!(["0", "-1h", "soon"].iter().all(|text| parse_uptime(text).is_err()));
-    }
-
-    #[test]
-    fn level_of_the_agent_applies_to_node_and_images() {
-        let filter = log_filter("warn,husk_agent=debug,husk_images=error").expect("valid");
-        assert!(filter.would_enable("husk_node::driver", &Level::DEBUG));
-        assert!(!filter.would_enable("husk_images::pull", &Level::WARN));
-        assert!(!filter.would_enable("husk_engine", &Level::INFO));
     }
 
     #[test]

@@ -11,8 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use husk_images::bundle::PublicKey;
-use husk_mcu_host::internal::{board_of_model, check_not_older, check_peripherals, flashed_part, read_file};
-use husk_mcu_host::{Address, Link};
+use husk_mcu_host::{Address, Link, board_of_model, check_not_older, check_peripherals, flashed_part, read_file};
 
 use crate::bundle::mcu::{read, read_devices, write_secret};
 use crate::client::DurationArg;

@@ -152,8 +152,8 @@ impl Report {
         let read = manifest::reader(Audience::Agent).read(text, &file);
 
         self.warnings.extend(read.all_warnings());
-        self.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &file));
-        self.warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file));
+        self.warnings.extend(husk_api::warnings::for_manifest(&read, &file));
+        self.warnings.extend(husk_api::warnings::blocked_rollouts(&read, &file));
         self.warnings.extend(forecast::warnings(&read, path));
         self.classes.add(&read, &file);
         read

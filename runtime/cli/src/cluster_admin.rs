@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use husk_api::internal::json::{items, text};
-use husk_cluster::internal::read_context;
-use husk_cluster::{Client, Credentials, Error, encode};
+use husk_api::json::{items, text};
+use husk_cluster::{Client, Credentials, Error, encode, read_context};
 use hyper::header::HOST;
 use hyper::{Method, Request, Uri};
 use serde_json::Value;

@@ -28,7 +28,7 @@ pub(crate) fn compiler(configuration: &Configuration) -> Option<Compiler> {
 /// Returns the program `husk-compiler`, if it is installed beside this binary.
 #[cfg(all(target_os = "linux", not(feature = "compile")))]
 pub(crate) fn compiler(configuration: &Configuration) -> Option<Compiler> {
-    husk_engine::internal::installed_compiler().map(|program| configuration.compiler(program, Vec::new()))
+    husk_engine::installed_compiler().map(|program| configuration.compiler(program, Vec::new()))
 }
 
 /// How guests are preempted.
@@ -77,8 +77,8 @@ mod cross {
 
     use anyhow::{Context, Result, anyhow, bail};
     use clap::Args;
-    use husk_engine::{ENGINE_VERSION, Target, cross_compile, cross_compile_with_husk_fuel};
-    use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+    use husk_engine::{CrossCompiler, ENGINE_VERSION, Target};
+    use husk_util::{Durability, FileMode, Replacement, parent_dir};
 
     use super::{Counter, Meter};
     use crate::out::out;
@@ -111,11 +111,14 @@ mod cross {
             let bytes = husk_engine::Image::read_module(module)?;
             let failed = |detail| anyhow!("{}: {detail}", module.display());
             let husk_fuel = match self.fuel_counter {
-                Some(Counter::Husk) => cross_compile_with_husk_fuel(*target, &bytes).map_err(failed)?,
+                Some(Counter::Husk) => {
+                    CrossCompiler::default().compile_with_husk_fuel(*target, &bytes).map_err(failed)?
+                }
                 _ => None,
             };
-            let code =
-                husk_fuel.map_or_else(|| cross_compile(*target, self.metering.into(), &bytes), Ok).map_err(failed)?;
+            let code = husk_fuel
+                .map_or_else(|| CrossCompiler::default().compile(*target, self.metering.into(), &bytes), Ok)
+                .map_err(failed)?;
             let output = self.output.clone().unwrap_or_else(|| module.with_extension(format!("{target}.cwasm")));
             if output == *module {
                 bail!("{}: the output would overwrite the module; choose another --output", output.display());

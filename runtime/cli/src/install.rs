@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use husk_agent::Configuration;
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+use husk_util::{Durability, FileMode, Replacement, parent_dir};
 
 use self::service_user::{DEFAULT_USER, ServiceUser};
 use self::unit::{Service, UnitFile, quote, unquote, words};
@@ -58,7 +58,7 @@ pub(crate) struct Install {
     #[arg(long)]
     print: bool,
     /// Run the agent as this system user, which is created, or as `root` (default for a new service: husk)
-    #[arg(long, alias = "user", value_name = "NAME", num_args = 0..=1, default_missing_value = DEFAULT_USER)]
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = DEFAULT_USER)]
     service_user: Option<String>,
     /// Add this supplementary group to those of the peripherals; may be repeated
     #[arg(long = "group", value_name = "NAME")]

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use husk_agent::default_data_dir;
-use husk_agent::internal::{certified_name, join_config};
+use husk_agent::{certified_name, default_data_dir, join_config};
 use husk_cluster::{Backoff, Bootstrap, JoinCommand, JoinConfig, JoinProgress};
 use tokio::time::{Instant, sleep};
 
@@ -86,7 +85,7 @@ impl Location {
     fn join_config(&self) -> Result<JoinConfig> {
         let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
-        let file = husk_agent::internal::Managed::new(&data_dir, self.config.as_deref(), &file).configuration(file);
+        let file = husk_agent::Managed::new(&data_dir, self.config.as_deref(), &file).configuration(file);
 
         let mut config = join_config(&file.cluster(), &data_dir);
         config.uplink = file.uplink();
@@ -111,12 +110,12 @@ impl Join {
         let words: Vec<&str> = self.server.iter().map(String::as_str).collect();
         Ok(match (&self.file, words.as_slice()) {
             (Some(path), _) if path == "-" => {
-                let bytes = husk_util::internal::read_limited(std::io::stdin(), MAX_INPUT_BYTES)
-                    .context("cannot read standard input")?;
+                let bytes =
+                    husk_util::read_limited(std::io::stdin(), MAX_INPUT_BYTES).context("cannot read standard input")?;
                 Bootstrap::parse(&bytes, Path::new("standard input"))?
             }
             (Some(path), _) => Bootstrap::read(path)?,
-            (None, [token]) if husk_cluster::internal::is_k0s_token(token) => {
+            (None, [token]) if husk_cluster::is_k0s_token(token) => {
                 Bootstrap::parse(token.as_bytes(), Path::new("the token"))?
             }
             // The whole command is in quotes.
@@ -137,7 +136,7 @@ impl Join {
     async fn join(&self, config: &JoinConfig, bootstrap: &Bootstrap) -> Result<()> {
         let (started, server, mut backoff) = (Instant::now(), bootstrap.server(), Backoff::default());
         while !self.no_wait
-            && let Err(error) = bootstrap.resolve_via(&config.uplink).await
+            && let Err(error) = bootstrap.resolve(&config.uplink).await
         {
             let may_pass = error.is_transient() || error.is_not_found();
             ensure!(may_pass && started.elapsed() < DISCOVERY_RETRY.min(self.timeout), error);
@@ -184,7 +183,7 @@ impl Leave {
         let when = if config.wake_agent() { "now" } else { "when it starts" };
         out(format_args!("left the cluster; the agent stops the cluster's pods {when}"));
         let data_dir = config.dir.parent().unwrap_or(&config.dir);
-        if husk_agent::internal::Managed::remove(data_dir).context("cannot remove the cluster's settings")? {
+        if husk_agent::Managed::remove(data_dir).context("cannot remove the cluster's settings")? {
             out(
                 "removed the cluster's settings; the node's own keys apply now, and its own configuration after a restart",
             );

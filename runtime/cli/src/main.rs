@@ -188,13 +188,13 @@ enum Subcommands {
     Client(client::ClientCommand),
     /// Internal: compile the module on standard input for an agent
     #[cfg(feature = "compile")]
-    #[command(name = compile::WORKER_SUBCOMMAND, alias = "compile-as-told", hide = true)]
+    #[command(name = compile::WORKER_SUBCOMMAND, hide = true)]
     CompileWorker {
         /// Compilation limits, encoded as one argument
         bounds: String,
     },
     /// Internal: pull the image described on standard input for an agent
-    #[command(name = pull::WORKER_SUBCOMMAND, alias = "pull-as-told", hide = true)]
+    #[command(name = pull::WORKER_SUBCOMMAND, hide = true)]
     #[cfg(feature = "pull")]
     PullWorker,
     /// Internal: perform one step of a system update on a board
@@ -325,11 +325,11 @@ Examples:
 /// glibc's allocator has a cache of its own.
 #[cfg(target_env = "musl")]
 #[global_allocator]
-static ALLOCATOR: husk_util::internal::CachingAllocator = husk_util::internal::CachingAllocator;
+static ALLOCATOR: husk_util::CachingAllocator = husk_util::CachingAllocator;
 
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
-    if husk_init::internal::serve_module_request() {
+    if husk_init::serve_module_request() {
         return ExitCode::SUCCESS;
     }
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]

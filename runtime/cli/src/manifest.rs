@@ -135,7 +135,7 @@ impl Manifests {
 
         self.objects += read.entries.len() + read.skipped.len();
         self.warnings.extend(read.all_warnings());
-        self.warnings.extend(husk_api::internal::warnings::for_manifest(&read, &file));
+        self.warnings.extend(husk_api::warnings::for_manifest(&read, &file));
         self.network.extend(read.network);
         self.errors.extend(read.errors);
 
@@ -179,7 +179,7 @@ impl Manifests {
             Ok(pods) => pods,
             Err(message) => return self.errors.push(entry.written.problem(&file, "spec.replicas", message)),
         };
-        let base = husk_util::internal::parent_dir(path);
+        let base = husk_util::parent_dir(path);
         let (source, template) = (Arc::new(entry.written), template_path(entry.kind));
         for mut pod in pods {
             fill_metadata(&mut pod);

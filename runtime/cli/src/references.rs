@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::json::text;
-use husk_api::internal::view;
+use husk_api::json::text;
+use husk_api::view;
 use serde_json::Value;
 
 /// Returns the names of the objects of one kind that a pod template uses.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use husk_init::internal::HostTest;
+use husk_init::HostTest;
 
 use crate::INSTALLED_CONFIG;
 use crate::out::{out, printable};

@@ -2,7 +2,7 @@
 //!
 //! Only Linux has the types of these settings.
 
-use husk_api::internal::{Ambiguity, Spelling};
+use husk_api::{Ambiguity, Spelling};
 
 /// Checks the fields of an agent's configuration.
 pub(crate) fn check_config(spelling: Spelling) -> Result<(), Ambiguity> {
@@ -15,7 +15,7 @@ pub(crate) fn check_config(spelling: Spelling) -> Result<(), Ambiguity> {
 /// Checks the fields of a `board.yaml`.
 pub(crate) fn check_board(spelling: Spelling) -> Result<(), Ambiguity> {
     refuse(cfg_select! {
-        target_os = "linux" => { husk_init::internal::board_ambiguities(spelling) }
+        target_os = "linux" => { husk_init::board_ambiguities(spelling) }
         _ => { spelling.untyped_ambiguities() }
     })
 }

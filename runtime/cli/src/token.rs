@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_apiserver::{Credentials, ListedToken};
-use husk_util::internal::pem;
-use husk_util::internal::text::Encoding;
+use husk_util::pem;
+use husk_util::text::Encoding;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
@@ -87,7 +87,7 @@ pub(crate) fn add(credentials: &Path, entry: &ListedToken) -> Result<()> {
     let lacks_newline = !listed.is_empty() && !listed.ends_with(&encoding.encode("\n"));
 
     let line = encoding.encode(&format!("{}{entry}\n", if lacks_newline { "\n" } else { "" }));
-    husk_util::internal::spare::update_existing(&tokens, || append(&tokens, &line))
+    husk_util::spare::update_existing(&tokens, || append(&tokens, &line))
 }
 
 /// Returns the names of a new certificate. The host of `server` is for clients that drop `tls-server-name`, as

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use husk_api::internal::view::NodeStatus;
+use husk_api::view::NodeStatus;
 
 /// Returns the routable addresses that the agent has found, or else `source`, which is a loopback address only if the
 /// API server's is.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use husk_util::internal::idle;
+use husk_util::idle;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::{Error, simulation};
@@ -10,7 +10,7 @@ use crate::{Error, simulation};
 /// Delays that double up to a maximum. Each is drawn from the upper half of the current step.
 #[derive(Clone, Debug)]
 pub struct Backoff {
-    steps: husk_util::internal::Backoff,
+    steps: husk_util::Backoff,
 }
 
 impl Default for Backoff {
@@ -23,7 +23,7 @@ impl Default for Backoff {
 impl Backoff {
     /// Returns a back-off whose first delay is at most `initial`, and whose delays never exceed `max`.
     pub fn new(initial: Duration, max: Duration) -> Self {
-        Self { steps: husk_util::internal::Backoff::new(initial, max) }
+        Self { steps: husk_util::Backoff::new(initial, max) }
     }
 
     /// Returns the next delay.

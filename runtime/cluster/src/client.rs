@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http_body_util::BodyExt as _;
-use husk_apiserver::internal::protobuf_response;
-use husk_util::internal::{http_client, idle, progress, read_limited};
+use husk_apiserver::protobuf_response;
+use husk_util::{http_client, idle, progress, read_limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, StatusCode};
@@ -153,7 +153,6 @@ impl Client {
     }
 
     /// Returns the server of the open connection, once it has handled a request.
-    #[doc(hidden)]
     pub fn server(&self) -> Option<Server> {
         self.session.server()
     }
@@ -260,7 +259,7 @@ impl Client {
             return protobuf_response(&bytes).ok_or_else(|| fall_back_to_json(&connection));
         }
 
-        let object = husk_api::internal::deep_json::parse(&bytes).ok().filter(Value::is_object);
+        let object = husk_api::deep_json::parse(&bytes).ok().filter(Value::is_object);
         object.ok_or_else(|| Error::Invalid("the response is not a JSON object; check the server's address".into()))
     }
 
@@ -350,5 +349,5 @@ pub(crate) fn too_large() -> Error {
 
 /// Percent-encodes a path segment or the value of a query parameter.
 pub fn encode(text: &str) -> String {
-    husk_util::internal::percent_encode(text)
+    husk_util::percent_encode(text)
 }

@@ -6,11 +6,11 @@ pub(crate) mod event_queue;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use husk_apiserver::internal::preparation::Preparer;
+use husk_apiserver::preparation::Preparer;
 use husk_apiserver::{BoxFuture, Involved, Objects, Registry, Resource, StorageError, Watch};
 use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
-use husk_util::internal::{inherit, supervise};
+use husk_util::{inherit, supervise};
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;

@@ -6,8 +6,8 @@ use std::fmt;
 use std::path::Path;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use husk_util::internal::Uplink;
-use husk_util::internal::text::decode_pasted;
+use husk_util::Uplink;
+use husk_util::text::decode_pasted;
 use ring::hmac;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
@@ -96,14 +96,8 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the credentials, after discovery if that is necessary.
-    pub async fn resolve(&self) -> Result<Credentials, Error> {
-        self.resolve_via(&Uplink::default()).await
-    }
-
-    /// Like [`resolve`](Self::resolve). The discovery and the returned credentials use `uplink`.
-    #[doc(hidden)]
-    pub async fn resolve_via(&self, uplink: &Uplink) -> Result<Credentials, Error> {
+    /// Returns the credentials, after discovery if that is necessary. Both use `uplink`.
+    pub async fn resolve(&self, uplink: &Uplink) -> Result<Credentials, Error> {
         match self {
             Self::Kubeconfig(credentials) => Ok(credentials.clone().via(uplink)),
             Self::Command(command) => command.discover_via(uplink).await,

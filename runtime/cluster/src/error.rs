@@ -11,7 +11,6 @@ const MAX_MESSAGE_CHARS: usize = 4096;
 
 /// Why a request failed, or why credentials cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The API server rejected the request.
     #[error("{message} ({code})")]

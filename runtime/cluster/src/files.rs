@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, parent_dir, spare, sync_dir};
+use husk_util::{Durability, FileMode, Replacement, is_disk_fault, parent_dir, spare, sync_dir};
 
 use crate::Error;
 

@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use husk_util::internal::hex;
-use husk_util::internal::pem::{encode as pem, normalize};
+use husk_util::hex;
+use husk_util::pem::{encode as pem, normalize};
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};

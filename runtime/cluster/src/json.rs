@@ -1,8 +1,8 @@
 //! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
 
-pub(crate) use husk_api::internal::json::{has_finished, is_terminating, items, text, uid as uid_of};
-use husk_api::internal::view;
-use husk_util::internal::percent_encode;
+pub(crate) use husk_api::json::{has_finished, is_terminating, items, text, uid as uid_of};
+use husk_api::view;
+use husk_util::percent_encode;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 

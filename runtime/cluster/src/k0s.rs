@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::read::GzDecoder;
-use husk_util::internal::read_limited;
+use husk_util::read_limited;
 
 /// The start of every gzip stream in Base64.
 const PREFIX: &str = "H4sI";

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_util::internal::Uplink;
-use husk_util::internal::pem::{encode as pem, normalize};
-use husk_util::internal::text::decode_pasted;
+use husk_util::Uplink;
+use husk_util::pem::{encode as pem, normalize};
+use husk_util::text::decode_pasted;
 use hyper::Uri;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::RootCertStore;
@@ -29,7 +29,6 @@ const SUPERVISOR: &str = "husk.dev/supervisor";
 
 /// The address of an API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Server {
     /// A DNS name or an IP address, without brackets.
     pub host: String,
@@ -103,7 +102,6 @@ impl Proxy {
 
 /// The current context of a kubeconfig: an API server, its CAs, and the means to authenticate to it.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credentials {
     /// The address of the API server.
     pub server: Server,
@@ -263,7 +261,7 @@ pub(crate) fn document(bytes: &[u8]) -> Result<Value, String> {
     if text.trim().is_empty() {
         return Err("the file is empty; copy it again".into());
     }
-    match husk_api::internal::text_json_of_yaml(&text) {
+    match husk_api::text_json_of_yaml(&text) {
         Ok(file) if file.value.is_object() => Ok(file.value),
         Ok(_) => Err("not a valid kubeconfig: expected a YAML mapping".into()),
         Err(problem) => Err(match problem.line {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::Api;
-use husk_util::internal::{idle, supervise};
+use husk_util::{idle, supervise};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -31,7 +31,6 @@ pub const KUBELET_API_FEATURES: &[&str] = &["ExtendWebSocketsToKubelet"];
 
 /// The settings of [`serve_kubelet_api`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct KubeletApiConfig {
     /// Name of the Node, for which callers must be authorized.
     pub node_name: String,

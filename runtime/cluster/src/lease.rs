@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::view;
-use husk_util::internal::idle;
+use husk_api::view;
+use husk_util::idle;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 

@@ -35,31 +35,23 @@ mod transport;
 mod watch;
 
 pub use backoff::{Backoff, jitter};
+pub use certificates::authorities::{describe_authorities, follow_authorities};
+pub use certificates::dependent::follow_gateway;
 pub use certificates::{CertificateManager, JoinConfig, JoinProgress, Membership, maintain_serving_certificate};
-pub use client::{Client, Patch, encode};
+pub use client::{Client, Patch, apply, encode, get_bytes};
 pub use context::ReplicaConfig;
 pub use discovery::{Bootstrap, JoinCommand};
 pub use error::Error;
 pub use files::write_atomically;
 pub use identity::{CertificateInfo, Identity};
-pub use kubeconfig::{Credentials, Server};
+pub use k0s::is_k0s_token;
+pub use kubeconfig::plugin::resolve as run_plugin;
+pub use kubeconfig::{Credentials, Server, read_context};
 pub use kubelet_api::{KUBELET_API_FEATURES, KubeletApiConfig, KubeletEndpoint, serve_kubelet_api};
 pub use relay::{Relay, RelayConfig};
-pub use replica::Replicator;
 pub use replica::copies::CopyKind;
 pub use replica::token::{stored_token, token_name};
+pub use replica::{Replicator, node_annotations, restore_replica, set_preparer};
+pub use simulation::{Simulation, simulate};
+pub use transport::Transport;
 pub use watch::{WatchEvent, Watcher};
-
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::certificates::authorities::{describe_authorities, follow_authorities};
-    pub use crate::certificates::dependent::follow_gateway;
-    pub use crate::client::{apply, get_bytes};
-    pub use crate::k0s::is_k0s_token;
-    pub use crate::kubeconfig::plugin::resolve as run_plugin;
-    pub use crate::kubeconfig::read_context;
-    pub use crate::replica::{node_annotations, restore_replica, set_preparer};
-    pub use crate::simulation::{Simulation, simulate};
-    pub use crate::transport::Transport;
-}

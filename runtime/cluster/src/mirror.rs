@@ -1,6 +1,6 @@
 //! The mirror pods that show the node's static pods in the cluster (META-12).
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_apiserver::node_pod_uid;
 use serde_json::{Value, json};
 

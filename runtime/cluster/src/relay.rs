@@ -37,7 +37,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The settings of a [`Relay`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RelayConfig {
     /// Address on which devices connect.
     pub listen: SocketAddr,

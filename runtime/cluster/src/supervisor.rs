@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http_body_util::{BodyExt as _, Limited};
-use husk_util::internal::http_client::{full, start_http1};
+use husk_util::http_client::{full, start_http1};
 use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper::http::request::Builder;
@@ -63,7 +63,7 @@ impl<'a> Token<'a> {
 
     /// Returns whether the token pins this CA. A single CA is pinned by its PEM file, and a chain by its root.
     pub(crate) fn pins(&self, authority: &[u8]) -> bool {
-        let file = husk_util::internal::pem::encode("CERTIFICATE", authority);
+        let file = husk_util::pem::encode("CERTIFICATE", authority);
         [authority, file.as_bytes()].into_iter().any(|bytes| self.ca_hash.eq_ignore_ascii_case(&digest(bytes)))
     }
 

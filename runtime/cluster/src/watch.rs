@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::{deep_json, view};
-use husk_apiserver::internal::protobuf_event;
-use husk_util::internal::{has_metered_interface, idle};
+use husk_api::{deep_json, view};
+use husk_apiserver::protobuf_event;
+use husk_util::{has_metered_interface, idle};
 use hyper::Method;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -95,7 +95,6 @@ impl Watcher {
     }
 
     /// Receives events in protobuf, for a kind that changes often.
-    #[doc(hidden)]
     pub fn compact(self) -> Self {
         Self::start(Target { is_compact: true, ..self.target })
     }

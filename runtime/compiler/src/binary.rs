@@ -11,7 +11,6 @@ pub fn is_component(binary: &[u8]) -> bool {
 }
 
 /// Returns whether a binary is a component that imports or exports an interface of WASI 0.3.
-#[doc(hidden)]
 pub fn uses_p3(binary: &[u8]) -> bool {
     const IMPORTS: u8 = 10;
     const EXPORTS: u8 = 11;
@@ -21,7 +20,6 @@ pub fn uses_p3(binary: &[u8]) -> bool {
 }
 
 /// Returns the names with a prefix in the import or export sections with this ID. Names of 128 bytes or more are omitted.
-#[doc(hidden)]
 pub fn names_in<'a>(binary: &'a [u8], id: u8, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     sections(binary).filter(move |section| section.0 == id).flat_map(move |(_, content)| {
         // A name follows its length. The other bytes of these sections are small numbers, which do not spell a prefix.
@@ -120,7 +118,6 @@ pub fn imports_only(binary: &[u8]) -> Option<Vec<u8>> {
 /// Returns a valid module or component with a trap in place of each function body, and without custom sections.
 ///
 /// The result has the same imports and exports, and compiles in a fraction of the time.
-#[doc(hidden)]
 pub fn without_function_bodies(valid: &[u8]) -> Vec<u8> {
     const CORE_MODULE: u8 = 1;
     const COMPONENT: u8 = 4;

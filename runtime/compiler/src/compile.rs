@@ -3,7 +3,7 @@
 #[cfg(feature = "cross")]
 pub(crate) mod cross;
 
-use husk_meter::internal::instrument_with_interval;
+use husk_meter::instrument_with_interval;
 
 use crate::binary::is_component;
 use crate::settings::{CodeConfig, Preemption};

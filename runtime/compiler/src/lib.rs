@@ -53,10 +53,8 @@ pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 pub use worker::run_compile_worker;
 
 /// The remedy for a component that needs WASI 0.3 on a node that lacks it.
-#[doc(hidden)]
 pub const P3_REMEDY: &str =
     "build the component for WASI 0.2, the board's image with --wasi-p3, or husk with the feature wasi-p3";
 
 /// Name of the added function in which an atomic instruction with a misaligned address traps.
-#[doc(hidden)]
 pub const MISALIGNED_FUNCTION: &str = "misaligned atomic access";

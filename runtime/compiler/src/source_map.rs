@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::ops::Range;
 
 use addr2line::gimli::{Dwarf, EndianSlice, LittleEndian};
-use husk_meter::internal::Origins;
+use husk_meter::Origins;
 use similar::{Algorithm, DiffOp};
 use wasmparser::{BinaryReader, FunctionBody, Parser, Payload};
 

@@ -31,7 +31,7 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     let failed = |error: io::Error| (FAILED, error.to_string());
     limit_this_process(job).map_err(failed)?;
     #[cfg(target_os = "linux")]
-    husk_confine::internal::confine_compiler();
+    husk_confine::confine_compiler();
 
     let mut module = Vec::new();
     io::stdin().lock().read_to_end(&mut module).map_err(|error| match error.kind() {

@@ -13,14 +13,8 @@ mod profiles;
 mod seccomp;
 mod system_calls;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::capabilities::Capability;
-    pub use crate::profiles::{
-        Omission, Writable, confine_agent, confine_compiler, confine_puller, is_board, is_confined,
-    };
-}
+pub use capabilities::Capability;
+pub use profiles::{Omission, Writable, confine_agent, confine_compiler, confine_puller, is_board, is_confined};
 
 /// Converts the result of a system call.
 fn check(result: impl Into<i64>) -> std::io::Result<()> {

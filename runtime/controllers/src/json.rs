@@ -1,13 +1,13 @@
 //! Access to objects in JSON form. Unlike typed objects, they add no serialization code to the binary.
 
-pub(crate) use husk_api::internal::json::{is_terminating as is_deleted, items, name, text, uid};
-use husk_api::internal::view;
+pub(crate) use husk_api::json::{is_terminating as is_deleted, items, name, text, uid};
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::Value;
 
 /// Applies a JSON merge patch (RFC 7386).
 pub fn merge_patch(object: &mut Value, patch: &Value) {
-    husk_api::internal::json::merge_patch(object, patch);
+    husk_api::json::merge_patch(object, patch);
 }
 
 /// Returns whether two values are equal if a null field counts as absent. A client's object has Go's nulls, and a

@@ -1,6 +1,6 @@
 //! The input and the output of one reconciliation.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;

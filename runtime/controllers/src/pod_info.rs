@@ -1,6 +1,6 @@
 //! The summary of a pod on which the controllers base their decisions. It is a fraction of the size of a `Pod`.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -120,7 +120,7 @@ impl PodInfo {
 
     /// Returns whether the pod runs the last good version in place of its revision, which has failed a trial.
     pub(crate) fn is_restored(&self) -> bool {
-        self.label(husk_api::internal::trial::RESTORED).is_some()
+        self.label(husk_api::trial::RESTORED).is_some()
     }
 
     /// Returns the value of a label.

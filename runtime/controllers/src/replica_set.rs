@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

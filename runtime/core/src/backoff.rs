@@ -11,9 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::{Duration, Instant};
 
-#[allow(deprecated)]
-pub use crate::compat::Spoken;
-
 /// The back-off resets if a container exits more than this long after its last restart (RESTART-03).
 const RESET_AFTER: Duration = Duration::from_secs(600);
 

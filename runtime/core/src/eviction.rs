@@ -20,9 +20,6 @@ use crate::quantity::Quantity;
 use crate::spec::PodSpec;
 use crate::time::Instant;
 
-#[allow(deprecated)]
-pub use crate::compat::{Judge, Left, Look};
-
 /// A resource that can come under pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Pressure {

@@ -3,9 +3,6 @@
 use alloc::string::String;
 use core::fmt;
 
-#[allow(deprecated)]
-pub use crate::compat::{MOST_BYTES, Room};
-
 /// Maximum total size of a process's arguments and environment, in bytes. It matches the Linux limit.
 pub const MAX_BYTES: usize = 2 << 20;
 

@@ -39,8 +39,7 @@ pub mod actions;
 pub mod admission;
 pub mod api_status;
 pub mod backoff;
-mod compat;
-mod compilation;
+pub mod compilation;
 pub mod conditions;
 mod config;
 pub mod cpu;
@@ -75,7 +74,7 @@ pub mod restart;
 pub mod runtime;
 pub mod scheduling;
 pub mod selector;
-mod shortage;
+pub mod shortage;
 pub mod signal;
 pub mod spec;
 pub mod status;
@@ -87,23 +86,12 @@ pub mod termination_order;
 #[path = "../tests/fleet/mod.rs"]
 mod tests_fleet;
 pub mod time;
-mod trial;
+pub mod trial;
 
 pub use io::{Action, Input};
+pub use node::bound::readmit_evicted;
+pub use node::pressure::{evict, first_victim, handle_exit};
 pub use node::{Node, NodeConfig};
+pub use pod::Stopping;
 pub use record::PodRecord;
 pub use time::Instant;
-
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::compilation::{Compilation, Entitlement, Progress, Room, Tenant, Turn, make_room};
-    pub use crate::node::bound::readmit_evicted;
-    pub use crate::node::pressure::{evict, first_victim, handle_exit};
-    pub use crate::pod::Stopping;
-    pub use crate::shortage::{
-        CacheLimits, Holder, Leftovers, MemoryLimit, POD_BYTES, Places, Relief, ScratchSpace, Shared, Supply, Work,
-        ranked_memory, relief, share_left,
-    };
-    pub use crate::trial::{Health, Starts, Trial, Verdict};
-}

@@ -118,7 +118,6 @@ impl Node {
     }
 
     /// Handles the failure of a pod's volume. If the pod may restart, an [`Action::SetUp`] follows without a teardown.
-    #[doc(hidden)]
     pub fn volume_failed(&mut self, now: Instant, pod: &PodUid, message: String) {
         let now = self.update_clock(now);
         self.with_pod(now, pod, |pod, context| pod.volume_failed(message, context));
@@ -127,20 +126,17 @@ impl Node {
 
     /// Delays the next attempt to create a container or, without one, to set up the sandbox, after one has failed.
     /// [`Input::TryAgain`] still applies.
-    #[doc(hidden)]
     pub fn postpone_retry(&mut self, pod: &PodUid, container: Option<&str>, until: Instant) {
         self.with_pod(self.now, pod, |pod, _| pod.retry_mut(container).into_iter().for_each(|at| *at = until.max(*at)));
     }
 
     /// Repeats the failed creation of a container at once.
-    #[doc(hidden)]
     pub fn retry_now(&mut self, now: Instant, pod: &PodUid, container: &str) {
         let now = self.update_clock(now);
         self.with_pod(now, pod, |pod, _| pod.retry_mut(Some(container)).into_iter().for_each(|at| *at = now));
     }
 
     /// Records a warning event about a pod as a whole.
-    #[doc(hidden)]
     pub fn warn(&mut self, now: Instant, pod: &PodUid, reason: &'static str, message: String) {
         let now = self.update_clock(now);
         self.with_pod(now, pod, |pod, context| pod.event(context, None, EventKind::Warning, reason, message));
@@ -193,7 +189,6 @@ impl Node {
     }
 
     /// Returns the progress of an instance's stop, or `None` unless the instance is being stopped.
-    #[doc(hidden)]
     pub fn stopping(&self, now: Instant, instance: &InstanceRef) -> Option<crate::pod::Stopping> {
         self.pods.get(&instance.pod)?.stopping(instance, now)
     }

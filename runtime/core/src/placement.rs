@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::scheduling::{self, NodeDemand, Taint, Toleration};
 use crate::selector::{Labels, Selector};
 
-#[allow(deprecated)]
-pub use crate::compat::Site;
-
 /// The label that holds the name of a namespace.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 

@@ -10,9 +10,6 @@ use crate::qos::QosClass;
 use crate::spec::{ResourceList, Resources};
 use crate::time::Instant;
 
-#[allow(deprecated)]
-pub use crate::compat::Word;
-
 /// A short identifier that is usually a constant, such as a reason or a condition type.
 pub type CowStr = Cow<'static, str>;
 

@@ -4,9 +4,6 @@ use alloc::string::String;
 
 use crate::status::{ContainerState, PodStatus, Terminated};
 
-#[allow(deprecated)]
-pub use crate::compat::{MOST_LINES_OF_LOG, MOST_OF_FILE, MOST_OF_LOG, MOST_OF_POD};
-
 /// Maximum number of bytes read from the end of the file at `terminationMessagePath`.
 pub const MAX_FILE_BYTES: usize = 4096;
 /// Maximum number of bytes taken from the end of the log if the file is empty.

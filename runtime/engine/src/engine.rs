@@ -1,6 +1,7 @@
 //! The node's engine, which wires the layers below it together.
 
 pub(crate) mod ahead;
+pub(crate) mod shortage;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -19,8 +20,8 @@ use crate::code::compiler::Compiler;
 use crate::code::image::{Image, ImageError};
 use crate::code::queue::Queue;
 use crate::code::runtimes::{Compilation, Runtimes};
-use crate::error::{EngineError, StartError};
-use crate::host::net::{Attachment, Dispatch, Ports, Protocol, Published};
+use crate::error::EngineError;
+use crate::host::net::{Dispatch, Ports, Protocol, Published};
 use crate::host::stdio::log::Log;
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
@@ -29,6 +30,7 @@ use crate::instance::engine_state::EngineState;
 use crate::instance::options::ContainerOptions;
 use crate::instance::scratch::ScratchArea;
 use crate::instance::server::Pools;
+use crate::instance::start_error::StartError;
 use crate::limits::account::Account;
 use crate::limits::handles::HandlePool;
 use crate::limits::pod::Pod;
@@ -39,7 +41,7 @@ use crate::spec::bounds::Bounds;
 use crate::spec::metering::{FuelCounter, Metering, preemption};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct EngineConfig {
     /// Directory for compiled code, which must be private to the current user. If `None`, code is kept in memory only.
     /// An unusable directory yields [`EngineError::Cache`], so that callers can retry without one.
@@ -73,6 +75,10 @@ pub struct EngineConfig {
     pub memory_reservation: Option<u64>,
     /// Stack size for a guest's own frames, in bytes. Deeper recursion traps with a stack overflow.
     pub stack: usize,
+    /// The counter that is used under [`Metering::Fuel`].
+    pub fuel_counter: FuelCounter,
+    /// The debugging aids. They parse DWARF without limits, so they are only for modules that the user trusts.
+    pub debugging: Option<Debugging>,
 }
 
 impl Default for EngineConfig {
@@ -91,35 +97,19 @@ impl Default for EngineConfig {
             bounds: Bounds::default(),
             memory_reservation: None,
             stack: DEFAULT_STACK,
+            fuel_counter: FuelCounter::default(),
+            debugging: None,
         }
     }
 }
 
-/// All settings of an [`Engine`]. Unlike [`EngineConfig`], this type can gain fields.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct EngineSettings {
-    /// The settings that the public constructors accept.
-    pub config: EngineConfig,
-    /// The counter that is used under [`Metering::Fuel`].
-    pub fuel_counter: FuelCounter,
-    /// The debugging aids. They parse DWARF without limits, so they are only for modules that the user trusts.
-    pub debugging: Option<Debugging>,
-}
-
-impl From<EngineConfig> for EngineSettings {
-    fn from(config: EngineConfig) -> Self {
-        Self { config, ..Self::default() }
-    }
-}
-
-impl EngineSettings {
+impl EngineConfig {
     /// Returns the settings of the code that the engine compiles.
     fn code(&self) -> CodeConfig {
         CodeConfig {
-            preemption: preemption(self.config.metering, self.fuel_counter),
-            stack: self.config.stack,
-            memory_reservation: self.config.memory_reservation.or_else(address_space::reservation_here),
+            preemption: preemption(self.metering, self.fuel_counter),
+            stack: self.stack,
+            memory_reservation: self.memory_reservation.or_else(address_space::reservation_here),
         }
     }
 }
@@ -138,20 +128,8 @@ impl Engine {
     /// Creates the engine and starts its threads. Also raises the process's soft limit on open files to the hard limit,
     /// because every directory and socket of every container uses a file descriptor.
     pub fn new(config: EngineConfig) -> Result<Self, EngineError> {
-        Self::with_settings(config.into())
-    }
-
-    /// Like [`new`](Self::new), with the counter that is used under [`Metering::Fuel`].
-    pub fn with_fuel_counter(config: EngineConfig, counter: FuelCounter) -> Result<Self, EngineError> {
-        Self::with_settings(EngineSettings { fuel_counter: counter, ..config.into() })
-    }
-
-    /// Like [`new`](Self::new), with all settings.
-    #[doc(hidden)]
-    pub fn with_settings(settings: EngineSettings) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
-        let code = settings.code();
-        let config = settings.config;
+        let code = config.code();
         let compilation = match HAS_COMPILER || config.compiler.is_some() {
             true => Compilation::Available,
             false => Compilation::Unavailable,
@@ -203,24 +181,23 @@ impl Engine {
             handles: Arc::new(HandlePool::new(config.bounds.handles, open_files)),
             memory,
             threads,
-            debugging: settings.debugging,
+            debugging: config.debugging,
         })))
     }
 
     /// Creates a container without running it. [`Container::start`] runs it.
     pub async fn create(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
-        let attachment = config.standalone_attachment();
-        self.create_attached(config, attachment, log).await
+        self.create_with(config, ContainerOptions::default(), log).await
     }
 
-    /// Like [`create`](Self::create), for a container whose routes and names come from a [`Network`](crate::net::Network).
-    pub async fn create_attached(
+    /// Like [`create`](Self::create), with the connections to a kubelet.
+    pub async fn create_with(
         &self,
         config: ContainerConfig,
-        attachment: Attachment,
+        options: ContainerOptions,
         log: Log,
     ) -> Result<Container, StartError> {
-        Ok(Container::create(self.0.clone(), config, attachment, ContainerOptions::default(), log).await?)
+        Container::create(self.0.clone(), config, options, log).await
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.
@@ -299,7 +276,6 @@ impl Engine {
     }
 
     /// Like [`Self::locate`], but returns `None` for a port that the guest has bound to localhost only.
-    #[doc(hidden)]
     pub fn locate_exposed(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
         self.0.ports.locate_exposed(protocol, address)
     }

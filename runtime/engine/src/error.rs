@@ -7,7 +7,6 @@ use crate::spec::owner::Owner;
 
 /// Error returned when the engine cannot be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EngineError {
     /// wasmtime could not be initialised on this machine.
     #[error("wasmtime could not be set up: {0}")]
@@ -21,16 +20,6 @@ pub enum EngineError {
     /// The guest threads could not be spawned.
     #[error("threads for guests could not be started: {0}")]
     Threads(io::Error),
-}
-
-/// Error returned when a container cannot be started.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub struct StartError {
-    /// Reason for the container's waiting state: `CreateContainerError`.
-    pub reason: &'static str,
-    /// Human-readable message that names the file or mount and the remedy.
-    pub message: String,
 }
 
 /// Error returned when a container's root or working directory cannot be set up.

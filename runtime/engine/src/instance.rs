@@ -14,6 +14,7 @@ pub(crate) mod exec;
 pub(crate) mod files;
 pub(crate) mod hang;
 pub(crate) mod network;
+pub(crate) mod observation;
 pub(crate) mod options;
 mod outcome;
 mod portable;

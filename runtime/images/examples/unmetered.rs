@@ -27,10 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
 
     let husk_fuel = |target, module: &[u8]| compile(target, module).map(Some).map_err(|error| format!("{error:#}"));
-    let mut options = BuildOptions::default();
-    options.husk_fuel = Some(&husk_fuel);
-    options.husk_fuel_only = true;
-    bundle::build_with_options(plan, &options, Path::new(output))?;
+    let options = BuildOptions { husk_fuel: Some(&husk_fuel), husk_fuel_only: true, ..BuildOptions::default() };
+    bundle::build(plan, &options, Path::new(output))?;
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 //! it to revisions, Jobs and pods. The index maps it back to those images, so a pod does not depend on where a later
 //! import moves their tags. Precompiled code is not part of the content.
 
-use husk_api::internal::bundle::IMAGES_ANNOTATION;
+use husk_api::bundle::IMAGES_ANNOTATION;
 use husk_api::k8s::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

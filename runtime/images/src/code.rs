@@ -8,8 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use husk_engine::internal::can_compile;
-use husk_engine::{ENGINE_VERSION, Image, Metering, Target};
+use husk_engine::{ENGINE_VERSION, Image, Metering, Target, can_compile};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;

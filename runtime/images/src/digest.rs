@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::str::FromStr;
 
-use husk_engine::internal::Sha256;
+use husk_engine::Sha256;
 use serde::{Deserialize, Serialize};
 
 use crate::files;
@@ -22,7 +22,7 @@ pub struct NoDigest(String);
 
 impl Digest {
     /// Computes the digest of `bytes`.
-    pub(crate) fn of(bytes: &[u8]) -> Self {
+    pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes))
     }
 
@@ -40,7 +40,7 @@ impl Digest {
 
     /// Returns the hexadecimal digits without the prefix. This is a blob's file name.
     pub fn hex(&self) -> String {
-        husk_util::internal::hex(&self.0)
+        husk_util::hex(&self.0)
     }
 }
 

@@ -4,14 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use husk_engine::ImageError;
-use husk_util::internal::{Shortage, is_disk_fault, os_cause};
+use husk_util::{Shortage, is_disk_fault, os_cause};
 
 use crate::digest::Digest;
 use crate::reference::InvalidName;
 
 /// An error of the image store or of an import into it. Each message names the file and the remedy.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]

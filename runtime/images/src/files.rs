@@ -6,8 +6,8 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use husk_util::internal::parent_dir;
-pub(crate) use husk_util::internal::sync_dir;
+use husk_util::parent_dir;
+pub(crate) use husk_util::sync_dir;
 use rustix::fs::{Mode, OFlags};
 
 /// Opens a regular file. Other file types are rejected, because they may be endless, block until a writer appears, or
@@ -62,7 +62,7 @@ pub fn make_dir(path: &Path) -> io::Result<()> {
 
 /// Returns whether a path exists, or the disk has failed to look it up.
 pub(crate) fn may_exist(path: &Path) -> bool {
-    path.try_exists().unwrap_or_else(|error| husk_util::internal::is_disk_fault(&error))
+    path.try_exists().unwrap_or_else(|error| husk_util::is_disk_fault(&error))
 }
 
 /// Returns the distance of a recorded time from the present. A time in the far future predates a reset of the clock, so

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
-use husk_util::internal::spare::{self, Removal};
-use husk_util::internal::{Durability, FileMode, Replacement, lost_found};
+use husk_util::spare::Removal;
+use husk_util::{Durability, FileMode, Replacement, lost_found, spare};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use serde::{Deserialize, Serialize};
 

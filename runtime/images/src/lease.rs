@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 
 use crate::digest::Digest;
 

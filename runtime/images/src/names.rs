@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::data_dir::owner_of;
+use husk_util::data_dir::owner_of;
 
 use crate::builtin::{ALIASES, BuiltinImage};
 use crate::reference::{InvalidName, Reference};
@@ -99,7 +99,6 @@ impl ImageTable {
     }
 
     /// Returns whether a user-defined mapping applies to a name.
-    #[doc(hidden)]
     pub fn is_mapped(&self, image: &str) -> bool {
         self.user_mapping(image).is_some()
     }

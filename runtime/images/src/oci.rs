@@ -7,7 +7,8 @@ pub(crate) mod layer;
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-use husk_api::internal::go_json::{self, Shape};
+use husk_api::go_json;
+use husk_api::go_json::Shape;
 use husk_engine::ImageConfig;
 use serde::{Deserialize, Deserializer, Serialize};
 

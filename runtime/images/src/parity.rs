@@ -75,7 +75,7 @@ pub(crate) fn repair(blob: &Path, parity: &Path) -> Outcome {
         return Outcome::Unwritable;
     }
 
-    husk_util::internal::spare::report_repair(blob);
+    husk_util::spare::report_repair(blob);
     Outcome::Repaired
 }
 

@@ -23,7 +23,7 @@ use husk_core::io::PodUid;
 use husk_core::reasons;
 use husk_core::spec::PullPolicy;
 use husk_engine::{Image, ImageError, Metering};
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use tokio::task::JoinError;
 
 use self::authorization::Evidence;
@@ -144,13 +144,7 @@ pub struct ImageUnavailable {
 
 impl Images {
     /// Creates the image manager for the store in `data_dir`.
-    pub fn new(table: ImageTable, config: ImagesConfig, data_dir: &Path, metering: Metering) -> Self {
-        Self::with_access(table, config, data_dir, metering, RegistryAccess::default())
-    }
-
-    /// Like [`new`](Self::new), with the node's uplink, mirrors and client certificates.
-    #[doc(hidden)]
-    pub fn with_access(
+    pub fn new(
         table: ImageTable,
         config: ImagesConfig,
         data_dir: &Path,
@@ -187,7 +181,6 @@ impl Images {
     }
 
     /// Returns a handle whose pulls refuse a large Linux image without downloading its layers.
-    #[doc(hidden)]
     #[must_use]
     pub fn skipping_linux(self) -> Self {
         Self { linux: LinuxImages::Skipped, ..self }
@@ -207,7 +200,6 @@ impl Images {
     }
 
     /// Returns the flag to set while bundles are about to be imported. An absent image then does not count as unsigned.
-    #[doc(hidden)]
     pub fn importing_flag(&self) -> Arc<AtomicBool> {
         self.inner.is_importing.clone()
     }
@@ -218,7 +210,7 @@ impl Images {
     }
 
     fn is_permitted(&self, held: &LeasedImage) -> bool {
-        let has_lost_code = held.removed_key.is_some() && !husk_engine::internal::can_compile();
+        let has_lost_code = held.removed_key.is_some() && !husk_engine::can_compile();
         held.is_signed || !(self.inner.signed_only || has_lost_code)
     }
 
@@ -233,33 +225,9 @@ impl Images {
         self.inner.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
-    pub async fn ensure(
-        &self,
-        name: &str,
-        base: &Path,
-        policy: PullPolicy,
-        context: &PullContext,
-    ) -> Result<ResolvedImage, ImageUnavailable> {
-        self.ensure_with_cause(name, base, policy, context, &mut None).await
-    }
-
-    /// Like [`ensure`](Self::ensure), but also sets `cause` if a pull from the registry fails.
-    pub async fn ensure_with_cause(
-        &self,
-        name: &str,
-        base: &Path,
-        policy: PullPolicy,
-        context: &PullContext,
-        cause: &mut Option<PullErrorKind>,
-    ) -> Result<ResolvedImage, ImageUnavailable> {
-        self.ensure_pinned(name, None, base, policy, context, cause).await
-    }
-
-    /// Like [`ensure_with_cause`](Self::ensure_with_cause), but prefers the upload that `pin` names to the file
-    /// that `name` is the path of.
-    #[doc(hidden)]
-    pub fn ensure_pinned<'a>(
+    /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest. The upload that
+    /// `pin` names is preferred to the file that `name` is the path of. `cause` is set if a pull from the registry fails.
+    pub fn ensure<'a>(
         &'a self,
         name: &'a str,
         pin: Option<ModulePin>,
@@ -508,7 +476,7 @@ fn max_parallel_pulls(config: &ImagesConfig) -> Option<NonZeroU32> {
 async fn blocking<T: Send + 'static, E: From<JoinError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, E> {
-    husk_engine::task::spawn_blocking(work).await?
+    husk_util::task::spawn_blocking(work).await?
 }
 
 impl From<JoinError> for ImageUnavailable {

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use husk_engine::{Image, ImageError};
-use husk_util::internal::FileVersion;
+use husk_util::FileVersion;
 
 /// Maximum number of remembered images.
 const CAPACITY: usize = 16;

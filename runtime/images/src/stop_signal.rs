@@ -1,6 +1,6 @@
 //! The `StopSignal` of an image configuration, for which `ImageConfig` has no field.
 
-use husk_api::internal::go_json;
+use husk_api::go_json;
 use serde_json::Value;
 
 use crate::oci::{IMAGE_CONFIG, Manifest};

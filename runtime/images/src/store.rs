@@ -258,7 +258,7 @@ impl ImageStore {
             Ok(file) => file.lock_shared().map(|()| Some(file)).map_err(io_error_at(&path)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             // No writer can open the file either.
-            Err(error) if husk_util::internal::is_disk_fault(&error) => Ok(None),
+            Err(error) if husk_util::is_disk_fault(&error) => Ok(None),
             Err(error) => Err(io_error_at(&path)(error)),
         }
     }

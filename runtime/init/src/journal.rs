@@ -63,7 +63,7 @@ pub(crate) fn write() -> usize {
         let file = File::options().create(true).append(true).open(&new);
         let written = file.and_then(|mut file| file.write_all(lines.as_bytes()).and_then(|()| file.sync_data()));
         // A full disk does not count: the agent reports that and frees space.
-        let is_unwritable = written.is_err_and(|error| husk_util::internal::is_disk_fault(&error));
+        let is_unwritable = written.is_err_and(|error| husk_util::is_disk_fault(&error));
         // The cause may be a single bad block in this file. Rotating moves further lines to a new one.
         let is_unwritable = is_unwritable && fs::rename(new, old).is_err();
         if IS_UNWRITABLE.swap(is_unwritable, Ordering::Relaxed) != is_unwritable {

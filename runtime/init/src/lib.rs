@@ -4,8 +4,6 @@
 //! is kept small and treats no error as fatal: whatever is broken on the board, the rest keeps running.
 
 mod console;
-#[doc(hidden)]
-pub mod internal;
 mod journal;
 mod network;
 mod paths;
@@ -26,11 +24,16 @@ use husk_node::host::storage::problem as storage_problem;
 
 use self::console::ports::{self, Ports};
 use self::journal::{log, terminals};
+pub use self::network::check_board_settings;
 use self::paths::{CONFIG, DATA};
 use self::provision::setup::Setup;
 use self::provision::{hostname, install, join};
+pub use self::selftest::host::HostTest;
+pub use self::settings::board_ambiguities;
 use self::settings::{Board, Working};
+pub use self::storage::descriptors::e2fsck_options;
 use self::storage::mounts::Mounted;
+pub use self::storage::repair::{MAX_REPAIRS, Repair, RepairHost};
 pub use self::storage::slots;
 use self::storage::{card, journal_writer, mounts, reset, spares, system_slot, vault};
 use self::system::modules;
@@ -46,6 +49,17 @@ pub const BOARD: &str = "/etc/husk/board.yaml";
 pub fn is_pid1_init() -> bool {
     let name = std::env::args_os().next().unwrap_or_default();
     std::process::id() == 1 && Path::new(&name).file_name().is_some_and(|name| name == "init")
+}
+
+/// Loads a module if the kernel has started this process to request one. Returns whether it has.
+pub fn serve_module_request() -> bool {
+    let mut arguments = std::env::args_os();
+    let is_request = arguments.next().is_some_and(|program| program == modules::REQUEST_PROGRAM);
+    // The kernel passes modprobe's options first.
+    if let Some(name) = arguments.next_back().filter(|_| is_request) {
+        modules::request(&[name.to_string_lossy().into_owned()]);
+    }
+    is_request
 }
 
 /// Error returned by [`run`] in any process other than process 1. A retry cannot help.
@@ -155,7 +169,7 @@ fn open_card(board: &Board, watchdog: &Watchdog) -> (Mounted, Option<Setup>, Vec
         data = open_vault(data, setup.as_mut());
     }
     if data == Mounted::Partition && !settings::is_verified() {
-        husk_util::internal::lost_found::reclaim(Path::new(DATA));
+        husk_util::lost_found::reclaim(Path::new(DATA));
     }
     spares::protect();
 

@@ -86,7 +86,7 @@ pub fn check_board_settings(content: &[u8]) -> Result<(), String> {
     check_settings(&Board::decode(content, Path::new("board.yaml"))?)?;
 
     let text = husk_api::decode_text(content).unwrap_or_default();
-    let ambiguities = crate::settings::board_ambiguities(husk_api::internal::Spelling::new(&text));
+    let ambiguities = crate::settings::board_ambiguities(husk_api::Spelling::new(&text));
     ambiguities.first().map_or(Ok(()), |first| Err(first.to_string()))
 }
 

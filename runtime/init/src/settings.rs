@@ -8,10 +8,9 @@ mod sections;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use husk_agent::internal::{Managed, NETWORK_UNPROVEN};
-use husk_agent::{Configuration, ConfigurationError};
-use husk_api::internal::{Ambiguity, Spelling};
-use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, spare};
+use husk_agent::{Configuration, ConfigurationError, Managed, NETWORK_UNPROVEN};
+use husk_api::{Ambiguity, Spelling};
+use husk_util::{Durability, FileMode, Replacement, is_disk_fault, spare};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -249,7 +248,7 @@ impl Board {
     /// Decodes the content of the file at `path`, and logs warnings about its syntax.
     pub(crate) fn decode(bytes: &[u8], path: &Path) -> Result<Self, String> {
         let text = husk_api::decode_text(bytes).map_err(|error| format!("the file {error}"))?;
-        let settings = husk_api::internal::parse_board_settings(&text).map_err(|error| error.to_string())?;
+        let settings = husk_api::parse_board_settings(&text).map_err(|error| error.to_string())?;
         settings.warnings().iter().for_each(|warning| log(format_args!("{}: {warning}", path.display())));
         settings.decode().map_err(|error| error.to_string())
     }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -91,7 +91,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, ports: &Ports, wa
                     usb::watch(config.to_owned(), board.usb_join, restart_agent);
                 }
                 log("the agent is ready; press Enter for status, or type `help`");
-                husk_util::internal::trim_stack();
+                husk_util::trim_stack();
             }
             Ok(Event::Restart) => {
                 log("restarting the agent under the new host name");
@@ -329,7 +329,7 @@ fn watch_notify_socket(sender: &Sender<Event>) {
                 let event = match line.split_once('=') {
                     Some(("READY", "1")) => Event::Ready,
                     Some(("WATCHDOG", "1")) => Event::Heartbeat,
-                    _ if line == husk_agent::internal::REBOOT_MESSAGE => {
+                    _ if line == husk_agent::REBOOT_MESSAGE => {
                         Event::Shutdown(Power::Reboot, "new settings or a request of the cluster")
                     }
                     Some(("EXTEND_TIMEOUT_USEC", time)) if let Ok(time) = time.parse() => {

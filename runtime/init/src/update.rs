@@ -38,7 +38,7 @@ pub(crate) fn start(settings: Update, data: Mounted) {
     // A board without slots also downloads updates, for its microcontrollers.
     if settings.download_when_metered {
         let _ = std::fs::create_dir_all(RunDir::default().path());
-        let _ = std::fs::write(husk_images::internal::METERED_DOWNLOADS, "");
+        let _ = std::fs::write(husk_images::METERED_DOWNLOADS, "");
     }
 
     let slots = match slots::open() {

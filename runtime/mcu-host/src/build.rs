@@ -42,15 +42,12 @@ pub struct Built {
 
 /// Builds a bundle from pod manifest files, whose names are their paths. The output is reproducible.
 ///
+/// It translates as much of the modules that `is_wanted` selects as fits into a slot. `report` receives each of them with
+/// its result.
+///
 /// # Errors
 /// Returns errors that concern the bundle as a whole.
-pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
-    build_with_native(board, name, files, images, &|_| false, &mut |_, _| {})
-}
-
-/// Like [`build`], and translates as much of the modules that `is_wanted` selects as fits into a slot. `report` receives
-/// each of them with its result.
-pub fn build_with_native(
+pub fn build(
     board: &'static Board,
     name: &str,
     files: &[PodFile],
@@ -271,9 +268,16 @@ mod tests {
             ),
         };
         let bundle = |annotations: &str| {
-            build(&MPS2_AN500, "test", &[file("first", ""), file("second", annotations)], &images)
-                .expect("built")
-                .bundle
+            build(
+                &MPS2_AN500,
+                "test",
+                &[file("first", ""), file("second", annotations)],
+                &images,
+                &|_| false,
+                &mut |_, _| {},
+            )
+            .expect("built")
+            .bundle
         };
         let heaps = |bytes: &[u8]| {
             let pods = Bundle::read(bytes).expect("a bundle").manifest.pods;
@@ -292,7 +296,8 @@ mod tests {
             lifecycle: {postStart: {exec: {command: [prepare, $(PIN)]}}}}]}}";
         let guest = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/calibration.wat");
         let files = [PodFile { name: "pod.yaml".into(), text: text.into() }];
-        let built = build(&MPS2_AN500, "test", &files, &ImageTable::new([("guest".into(), guest)])).expect("a bundle");
+        let images = ImageTable::new([("guest".into(), guest)]);
+        let built = build(&MPS2_AN500, "test", &files, &images, &|_| false, &mut |_, _| {}).expect("a bundle");
         assert!(built.errors.is_empty(), "{:?}", built.errors);
         let bundle = Bundle::read(&built.bundle).expect("a valid bundle");
         let pod = bundle.manifest.pods.iter().next().expect("a pod");

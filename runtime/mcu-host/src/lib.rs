@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 mod build;
-mod compat;
 mod copies;
 mod firmware_format;
 mod link;
@@ -22,21 +21,15 @@ mod signing_time;
 mod sources;
 
 pub use build::{Built, build, flash_image};
+pub use husk_mcu_node::model::board as board_of_model;
 pub use link::{Address, Link};
 pub use messages::describe;
 pub use proxy::Proxy;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use husk_mcu_node::model::board as board_of_model;
-
-    pub use crate::build::build_with_native;
-    pub use crate::firmware_format::convert as convert_for_firmware;
-    pub use crate::migrate::migrate;
-    pub use crate::node::{Provision, firmware_update, node_image};
-    pub use crate::pins::{Declarations, check_peripherals};
-    pub use crate::signing::{CodeKind, Footprint, Signed, sign_module_for};
-    pub use crate::signing_time::{check_not_older, with_signing_time};
-    pub use crate::sources::{flashed_part, read_file};
-}
+pub use firmware_format::convert as convert_for_firmware;
+pub use migrate::migrate;
+pub use node::{Provision, firmware_update, node_image};
+pub use pins::{Declarations, check_peripherals};
+pub use signing::{CodeKind, Footprint, Signed, sign_module_for};
+pub use signing_time::{check_not_older, with_signing_time};
+pub use sources::{flashed_part, read_file};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use husk_engine::internal::lower_atomics;
+use husk_engine::lower_atomics;
 use husk_mcu_node::encode::{Module, Program, saturated};
 use husk_mcu_wire::bundle::ALIGNMENT;
 use husk_mcu_wire::call::{Call, RANDOM_GET};

@@ -46,7 +46,7 @@ pub fn node_image(provision: &Provision<'_>) -> Result<(Vec<u8>, [u8; 16])> {
         Some(earlier) => {
             earlier.context("--identity: the file is not an image for this type of board with an identity")?.secret
         }
-        None => husk_images::internal::key_seed(&PrivateKey::generate()?),
+        None => husk_images::bundle::key_seed(&PrivateKey::generate()?),
     };
     let identity = Identity { id: channel::device_id(&secret), secret, gateway_key, gateway_address };
     flash[Identity::range(board)].copy_from_slice(&identity.to_bytes());

@@ -5,7 +5,7 @@
 //! [`Details`] may follow, which a gateway that predates them ignores.
 
 use anyhow::{Context as _, Result, ensure};
-use husk_engine::internal::MISALIGNED_FUNCTION;
+use husk_engine::MISALIGNED_FUNCTION;
 use husk_mcu_wire::Board;
 use husk_mcu_wire::node::v3::{TRACE, trace_suffix};
 use sha2::{Digest as _, Sha256};

@@ -50,7 +50,7 @@ pub fn unsupported(pod: &Value, origin: Origin) -> Vec<(String, &'static str)> {
         for index in 0..pod["spec"][list].as_array().map_or(0, Vec::len) {
             paths.push((format!("spec.{list}[{index}].ports"), NETWORK));
 
-            let mounts = husk_api::internal::json::items(&pod["spec"][list][index]["volumeMounts"]);
+            let mounts = husk_api::json::items(&pod["spec"][list][index]["volumeMounts"]);
             if origin == Origin::Gateway && mounts.iter().any(|mount| mount["mountPath"] != ACCOUNT_PATH) {
                 paths.push((format!("spec.{list}[{index}].volumeMounts"), FILES));
             }

@@ -35,8 +35,8 @@ use husk_mcu_wire::Board;
 use husk_mcu_wire::bundle::DIGEST;
 use husk_mcu_wire::message::Subject;
 use husk_mcu_wire::node::{Area, Change, Order, Refusal, Request};
-use husk_node::internal::Remote;
-use husk_util::internal::SmallMap;
+use husk_node::Remote;
+use husk_util::SmallMap;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -133,13 +133,11 @@ impl Handle {
     }
 
     /// Supplies the seed of the gateway's key.
-    #[doc(hidden)]
     pub fn set_key(&self, seed: &[u8; 32]) {
         self.live().key = Some(SigningKey::from_bytes(seed));
     }
 
     /// Supplies the gateway's own Node, which gets the warning about another board on the line.
-    #[doc(hidden)]
     pub fn set_gateway(&self, objects: Objects, name: &str) {
         self.live().gateway = Some((objects, name.to_owned()));
     }
@@ -155,7 +153,6 @@ impl Handle {
     }
 
     /// Like [`prepare`](Self::prepare). The images stay on the gateway until the result is dropped.
-    #[doc(hidden)]
     pub async fn prepare_and_hold(&self, pod: serde_json::Value) -> Result<Box<dyn Send>, String> {
         let target = self.live().target;
         let remote = self.live().remote.clone();
@@ -186,7 +183,6 @@ impl Handle {
     }
 
     /// Describes how much of an update [`stage_firmware`](Self::stage_firmware) has written.
-    #[doc(hidden)]
     pub fn staging_progress(&self, update: &[u8]) -> Option<String> {
         self.live().staging.map(|(_, position)| position.describe(update.len()))
     }
@@ -341,8 +337,7 @@ impl BoardNode {
     /// Writes the status of the Node.
     async fn publish(&mut self) -> Result<(), StorageError> {
         let conditions = self.current_conditions();
-        let mut options = NodeReportOptions::default();
-        options.conditions = &conditions;
+        let options = NodeReportOptions { conditions: &conditions, ..NodeReportOptions::default() };
         self.objects.report_node_with_options(&self.report, options).await?;
 
         let was_noisy = self.conditions.replace(conditions).is_some_and(|[_, noise]| noise.is_true);

@@ -2,8 +2,6 @@
 //!
 //! A `BoardNode` keeps the pods of a board equal to those in an API of its own, and performs the network calls of their
 //! guests. The other modules are shared with the tools in `husk-mcu-host`.
-//!
-//! No item of this crate is covered by the compatibility promise.
 
 #![forbid(unsafe_code)]
 #![doc(hidden)]
@@ -15,7 +13,6 @@ pub mod logs;
 pub mod messages;
 pub mod model;
 pub mod parts;
-#[doc(hidden)]
 pub mod recovery;
 
 #[cfg(target_os = "linux")]

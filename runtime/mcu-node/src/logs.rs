@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use husk_api::WallClockEpoch;
-use husk_api::internal::json::items;
+use husk_api::json::items;
 use husk_apiserver::{
     ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, NodeUsage, Objects, PODS, Streams, Target,
 };
@@ -30,7 +30,6 @@ pub trait Rings: Send + Sync + 'static {
     async fn read(&self, subject: Subject) -> Result<(Vec<u8>, WallClockEpoch)>;
 
     /// Returns the origin that applies to one time of the board, if the drift of its clock is known.
-    #[doc(hidden)]
     fn epoch(&self, _time: u64) -> Option<WallClockEpoch> {
         None
     }

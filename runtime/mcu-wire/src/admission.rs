@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 use crate::Board;
 use crate::manifest::{Command, Container, Kind, Pod};
 
-#[allow(deprecated)]
-pub use crate::compat::Room;
-
 /// Size in bytes of the inaccessible guard below a fiber's stack. All regions are aligned to it.
 pub const GUARD: usize = 128;
 

@@ -72,7 +72,6 @@ impl<'a> Bundle<'a> {
     }
 
     /// Like [`verify`](Self::verify), or without a key like [`read`](Self::read), and calls `pause` between the steps.
-    #[doc(hidden)]
     pub fn read_in_steps(bytes: &'a [u8], key: Option<&[u8]>, pause: &mut dyn FnMut()) -> Result<Self, BundleError> {
         let header = header(bytes)?;
         if let Some(key) = key {
@@ -103,7 +102,6 @@ impl<'a> Bundle<'a> {
     }
 
     /// Returns the address after the bundle's last byte.
-    #[doc(hidden)]
     pub fn end_address(&self) -> usize {
         self.code.as_ptr_range().end.addr()
     }

@@ -1,9 +1,6 @@
 //! The functions that a guest on a board may import: part of WASI preview 1, the functions of `guest-sdk/include`, and
 //! the mailbox.
 
-#[allow(deprecated)]
-pub use crate::compat::DeviceCall;
-
 /// A host function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`CALLS` names them")]
@@ -41,7 +38,6 @@ pub enum PeripheralCall {
 const WASI: &str = "wasi_snapshot_preview1";
 
 /// Module and name of WASI's `random_get`, and its type. It is not in [`CALLS`], because [`Call`] is exhaustive.
-#[doc(hidden)]
 pub const RANDOM_GET: ((&str, &str), &str) = ((WASI, "random_get"), "ii:i");
 
 /// Module, name and type of each host function. In a type, `i` is an `i32`, `I` is an `i64`, and the results follow the

@@ -13,15 +13,12 @@ pub mod admission;
 mod board;
 pub mod bundle;
 pub mod call;
-mod compat;
 pub mod frame;
 mod list;
 pub mod manifest;
 pub mod message;
 /// The protocol between a board and its gateway. It is not covered by the promise for Rust APIs.
-#[doc(hidden)]
 pub mod node;
-#[doc(hidden)]
 pub mod pins;
 
 pub use board::{BOARDS, Board, MPS2_AN500, MPS2_AN505, NETDUINOPLUS2, NRF52840, RP2350, SECTOR, Slot, VIRT_RISCV32};

@@ -12,9 +12,6 @@ use crate::admission::Rejection;
 use crate::bundle::BundleError;
 use crate::{List, Slot};
 
-#[allow(deprecated)]
-pub use crate::compat::Standing;
-
 /// A request to a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request<'a> {

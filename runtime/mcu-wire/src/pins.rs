@@ -24,7 +24,6 @@ pub const NO_PIN: u8 = 0xff;
 
 /// Expands to the marker of a chip, which ends its pin tables. A firmware that reads them contains it too. The digit is the
 /// version of the format.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! pin_marker {
     ($chip:literal) => {
@@ -35,9 +34,13 @@ macro_rules! pin_marker {
 /// A function of `husk:devices` for a bus that only a pin table can declare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusCall {
+    /// `spi_transaction`.
     SpiTransaction,
+    /// `adc_read`.
     AdcRead,
+    /// `serial_read`.
     SerialRead,
+    /// `serial_write`.
     SerialWrite,
 }
 
@@ -58,70 +61,105 @@ impl BusCall {
 /// The internal resistor of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bias {
+    /// No resistor.
     Disabled,
+    /// A resistor to the supply.
     PullUp,
+    /// A resistor to ground.
     PullDown,
 }
 
 /// The parity bit of a serial port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parity {
+    /// No parity bit.
     None,
+    /// Even parity.
     Even,
+    /// Odd parity.
     Odd,
 }
 
 /// A device on an SPI bus. `mosi` or `miso` may be [`NO_PIN`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spi {
+    /// The pin of the clock.
     pub sck: u8,
+    /// The pin of the data to the device.
     pub mosi: u8,
+    /// The pin of the data from the device.
     pub miso: u8,
+    /// The pin that selects the device.
     pub cs: u8,
+    /// The polarity and the phase of the clock, from 0 to 3.
     pub mode: u8,
+    /// Whether the least significant bit is sent first.
     pub is_lsb_first: bool,
+    /// Time between two edges of the clock, in microseconds.
     pub half_period_micros: u8,
 }
 
 /// A serial port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Serial {
+    /// The pin that transmits.
     pub tx: u8,
+    /// The pin that receives.
     pub rx: u8,
     /// The number of the UART in the chip's manual.
     pub unit: u8,
+    /// Number of data bits in a character.
     pub data_bits: u8,
+    /// The parity bit.
     pub parity: Parity,
+    /// Number of stop bits.
     pub stop_bits: u8,
+    /// The rate in bits per second.
     pub baud_rate: u32,
 }
 
 /// A peripheral. Pins are numbered consecutively across the chip's ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Device<'a> {
+    /// A digital output.
     Output {
+        /// The pin.
         pin: u8,
+        /// Whether the low level is the active one.
         is_active_low: bool,
+        /// Whether its safe state is the active one.
         is_safe_active: bool,
     },
+    /// A digital input.
     Input {
+        /// The pin.
         pin: u8,
+        /// Whether the low level is the active one.
         is_active_low: bool,
+        /// Its internal resistor.
         bias: Bias,
     },
-    /// An empty list allows all addresses.
+    /// An I2C bus.
     I2c {
+        /// The pin of the clock.
         scl: u8,
+        /// The pin of the data.
         sda: u8,
+        /// The addresses that guests may use. An empty list allows all.
         addresses: &'a [u8],
     },
+    /// A device on an SPI bus.
     Spi(Spi),
-    /// The full scale is in millivolts.
+    /// A channel of the ADC.
     Adc {
+        /// The pin.
         pin: u8,
+        /// The number of the channel in the chip's manual.
         channel: u8,
+        /// The full scale in millivolts.
         full_scale: u16,
     },
+    /// A serial port.
     Serial(Serial),
 }
 

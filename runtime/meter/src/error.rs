@@ -4,7 +4,6 @@ use std::fmt;
 
 /// Error returned when a binary cannot be rewritten.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The binary is invalid, or uses a proposal that cannot be metered, such as stack switching.
     #[error("the module is invalid or uses a proposal that cannot be metered: {0}")]
@@ -32,7 +31,6 @@ pub enum Error {
 
 /// A limit on the size of a binary. All but [`Nesting`](Self::Nesting) are those of `wasmparser`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Limit {
     /// Parameters and locals of a function.
     Locals,

@@ -83,23 +83,9 @@ use wasmparser::{Parser, WasmFeatures};
 pub use self::error::{Error, Limit};
 pub use self::host::{Meter, OutOfFuel, Step, reported_fuel};
 #[cfg(feature = "rewrite")]
-pub use self::runtime::MAX_REPORT_INTERVAL;
-
-/// Items for Husk's other crates. They may change in any release.
+pub use self::origins::Origins;
 #[cfg(feature = "rewrite")]
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::origins::Origins;
-
-    /// Like [`instrument`](crate::instrument), with another limit than [`MAX_REPORT_INTERVAL`](crate::MAX_REPORT_INTERVAL).
-    /// The limit changes no position in the original functions.
-    ///
-    /// # Errors
-    /// Fails if the binary is invalid or cannot be metered.
-    pub fn instrument_with_interval(binary: &[u8], max_interval: u32) -> Result<Vec<u8>, crate::Error> {
-        crate::instrument_recording(binary, max_interval, &mut Origins::default())
-    }
-}
+pub use self::runtime::MAX_REPORT_INTERVAL;
 
 /// Version of the rewrite, for the keys of code caches. Increment it whenever the output changes.
 pub const VERSION: u32 = 1;
@@ -125,11 +111,21 @@ const FEATURES: WasmFeatures = WasmFeatures::WASM3
 /// Fails if the binary is invalid or cannot be metered; see [`Error`].
 #[cfg(feature = "rewrite")]
 pub fn instrument(binary: &[u8]) -> Result<Vec<u8>, Error> {
-    internal::instrument_with_interval(binary, MAX_REPORT_INTERVAL)
+    instrument_with_interval(binary, MAX_REPORT_INTERVAL)
+}
+
+/// Like [`instrument`], with another limit than [`MAX_REPORT_INTERVAL`]. The limit changes no position in the original
+/// functions.
+///
+/// # Errors
+/// Fails if the binary is invalid or cannot be metered.
+#[cfg(feature = "rewrite")]
+pub fn instrument_with_interval(binary: &[u8], max_interval: u32) -> Result<Vec<u8>, Error> {
+    instrument_recording(binary, max_interval, &mut Origins::default())
 }
 
 #[cfg(feature = "rewrite")]
-fn instrument_recording(binary: &[u8], max_interval: u32, origins: &mut origins::Origins) -> Result<Vec<u8>, Error> {
+fn instrument_recording(binary: &[u8], max_interval: u32, origins: &mut Origins) -> Result<Vec<u8>, Error> {
     match Parser::is_component(binary) {
         true => component::instrument(binary, max_interval, origins),
         false => module::instrument(binary, &module::Allocators::new(), max_interval, origins),

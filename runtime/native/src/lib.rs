@@ -1,5 +1,5 @@
 //! Translates the Pulley bytecode that wasmtime has compiled for a 32-bit machine to native code, through C and clang.
-//! It has no public API. `docs/dev/design-decisions.md` explains the design.
+//! `docs/dev/design-decisions.md` explains the design.
 //!
 //! The result is again compiled code of wasmtime, and needs no change to it or to its interpreter: the bytecode of a
 //! translated function calls the native code in the way in which it would call the host.

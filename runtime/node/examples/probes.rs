@@ -9,8 +9,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripherals};
+use husk_node::{Kubelet, KubeletConfig};
 
 /// A guest that sleeps for a year.
 const IDLE: &str = r#"(module
@@ -40,16 +39,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
     std::fs::write(dir.path().join("idle.wat"), IDLE)?;
     std::fs::write(dir.path().join("busy.wat"), BUSY)?;
-    let node = Kubelet::start(KubeletConfig {
-        data_dir: dir.path().join("data"),
-        cache_dir: None,
-        images: ImageTable::new([]),
-        images_config: ImagesConfig::default(),
-        devices: Peripherals::default(),
-        references: Arc::new(MemoryReferences::default()),
-        node_name: "bench".into(),
-        limits: NodeLimits::default(),
-    })?;
+    let node = Kubelet::start(KubeletConfig::new(dir.path().join("data"), "bench"), None)?;
     let apply = |name: String, container: String| -> Result<(), Box<dyn std::error::Error>> {
         let manifest = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default, uid: {name}}}\nspec:\n  \

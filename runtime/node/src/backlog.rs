@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use husk_core::internal::{CacheLimits, Places, Supply};
+use husk_core::shortage::{CacheLimits, Places, Supply};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
@@ -116,7 +116,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use husk_core::eviction::Observation;
-    use husk_core::internal::Shared;
+    use husk_core::shortage::Shared;
     use serde_json::json;
 
     use super::*;

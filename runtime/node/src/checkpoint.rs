@@ -55,19 +55,16 @@ pub trait Checkpointer: Send + Sync {
     }
 
     /// Like [`flush`](Self::flush), but the records of other pods may keep waiting.
-    #[doc(hidden)]
     fn flush_pod(&self, _pod: &PodUid) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
         self.flush()
     }
 
     /// Returns `false` if records of the previous run may be unreadable. The logs of unknown pods are then kept.
-    #[doc(hidden)]
     fn has_all_records(&self) -> bool {
         true
     }
 
     /// Returns the budget that the records share with the kubelet's files.
-    #[doc(hidden)]
     fn write_budget(&self) -> WriteBudget {
         WriteBudget::default()
     }

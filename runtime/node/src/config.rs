@@ -9,15 +9,14 @@ use husk_core::NodeConfig;
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::EvictionConfig;
 use husk_core::spec::ResourceList;
-use husk_engine::internal::EngineSettings;
-use husk_engine::{Bounds, EngineConfig, FuelCounter, LogConfig, Metering};
-use husk_images::internal::{HostPaths, RegistryAccess};
-use husk_images::{ImageTable, ImagesConfig};
+use husk_engine::{Bounds, Debugging, EngineConfig, FuelCounter, LogConfig, Metering, NeededModules};
+use husk_images::{HostPaths, ImageTable, ImagesConfig, RegistryAccess};
 
 use crate::container::log_store::LogPolicy;
 use crate::exemptions::Exemptions;
 use crate::exits::ExitObserver;
 use crate::host::peripherals::Peripherals;
+use crate::memory_references::MemoryReferences;
 use crate::net::NetworkConfig;
 use crate::references::References;
 use crate::security::users::IDS_PER_POD;
@@ -25,73 +24,6 @@ use crate::shares::MemoryQos;
 
 /// Delay after startup before the files left by the containers of a killed agent are removed.
 const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
-
-/// All settings of a kubelet. Unlike the [`KubeletConfig`] that it is converted from, this type can gain fields.
-#[derive(Clone)]
-pub struct KubeletSettings {
-    pub(crate) data_dir: PathBuf,
-    pub(crate) images: ImageTable,
-    pub(crate) images_config: ImagesConfig,
-    pub(crate) devices: Peripherals,
-    pub(crate) node_name: String,
-    pub(crate) limits: NodeLimits,
-    /// The source of the objects that pods refer to.
-    pub references: Arc<dyn References>,
-    /// The settings of the engine.
-    pub engine: EngineSettings,
-    /// The settings of the pods' network.
-    pub network: NetworkConfig,
-    /// The limits of saved logs.
-    pub logs: LogPolicy,
-    /// The keys that are trusted to sign images.
-    pub trusted_keys: Option<Vec<PathBuf>>,
-    /// The uplink, mirrors and client certificates of pulls.
-    pub access: RegistryAccess,
-    /// The paths that pods may name.
-    pub host_paths: HostPaths,
-    /// The containers to which the defaults of Husk 0.6 apply.
-    pub exemptions: Arc<Exemptions>,
-    /// The receiver of the exits of containers.
-    pub on_exit: Option<ExitObserver>,
-    /// The modules whose compiled code stays in the cache although no container uses it.
-    pub needed_modules: Option<husk_engine::internal::NeededModules>,
-}
-
-impl From<KubeletConfig> for KubeletSettings {
-    fn from(config: KubeletConfig) -> Self {
-        let defaults = EngineConfig::default();
-        let engine = EngineConfig {
-            workers: config.limits.guest_threads.map_or(defaults.workers, |threads| threads.get() as usize),
-            metering: config.limits.metering,
-            bounds: config.limits.bounds,
-            cache_dir: config.cache_dir,
-            cache_bytes: config.images_config.compiled_code_limit,
-            compiler: config.images_config.compiler.clone(),
-            scratch_dir: Some(config.data_dir.join("containers")),
-            leftovers_after: LEFTOVERS_AFTER,
-            ..defaults
-        };
-
-        Self {
-            data_dir: config.data_dir,
-            images: config.images,
-            images_config: config.images_config,
-            devices: config.devices,
-            node_name: config.node_name,
-            limits: config.limits,
-            references: config.references,
-            engine: engine.into(),
-            network: NetworkConfig::default(),
-            logs: LogPolicy::default(),
-            trusted_keys: None,
-            access: RegistryAccess::default(),
-            host_paths: HostPaths::default(),
-            exemptions: Arc::default(),
-            on_exit: None,
-            needed_modules: None,
-        }
-    }
-}
 
 /// The configuration of a kubelet.
 #[derive(Clone)]
@@ -112,16 +44,70 @@ pub struct KubeletConfig {
     pub node_name: String,
     /// The limits that apply to pods.
     pub limits: NodeLimits,
-}
-
-/// Further settings of the kubelet, all of which have defaults. Start from `KubeletOptions::default()`.
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct KubeletOptions {
-    /// The limits of saved logs.
-    pub logs: LogPolicy,
     /// The code that counts the fuel of guests (`husk.fuelCounter`).
     pub fuel_counter: FuelCounter,
+    /// The debugging aids of the engine.
+    pub debugging: Option<Debugging>,
+    /// The settings of the pods' network.
+    pub network: NetworkConfig,
+    /// The limits of saved logs. A kubelet without a restored state saves none.
+    pub logs: LogPolicy,
+    /// The keys that are trusted to sign images.
+    pub trusted_keys: Option<Vec<PathBuf>>,
+    /// The uplink, mirrors and client certificates of pulls.
+    pub access: RegistryAccess,
+    /// The paths that pods may name.
+    pub host_paths: HostPaths,
+    /// The containers to which the defaults of Husk 0.6 apply.
+    pub exemptions: Arc<Exemptions>,
+    /// The receiver of the exits of containers.
+    pub on_exit: Option<ExitObserver>,
+    /// The modules whose compiled code stays in the cache although no container uses it.
+    pub needed_modules: Option<NeededModules>,
+}
+
+impl KubeletConfig {
+    /// Creates the configuration of a node without a code cache, peripherals or objects.
+    pub fn new(data_dir: PathBuf, node_name: &str) -> Self {
+        Self {
+            data_dir,
+            cache_dir: None,
+            images: ImageTable::new([]),
+            images_config: ImagesConfig::default(),
+            devices: Peripherals::default(),
+            references: Arc::new(MemoryReferences::default()),
+            node_name: node_name.to_owned(),
+            limits: NodeLimits::default(),
+            fuel_counter: FuelCounter::default(),
+            debugging: None,
+            network: NetworkConfig::default(),
+            logs: LogPolicy::default(),
+            trusted_keys: None,
+            access: RegistryAccess::default(),
+            host_paths: HostPaths::default(),
+            exemptions: Arc::default(),
+            on_exit: None,
+            needed_modules: None,
+        }
+    }
+
+    /// Returns the configuration of the kubelet's engine.
+    pub fn engine(&self) -> EngineConfig {
+        let defaults = EngineConfig::default();
+        EngineConfig {
+            workers: self.limits.guest_threads.map_or(defaults.workers, |threads| threads.get() as usize),
+            metering: self.limits.metering,
+            bounds: self.limits.bounds,
+            cache_dir: self.cache_dir.clone(),
+            cache_bytes: self.images_config.compiled_code_limit,
+            compiler: self.images_config.compiler.clone(),
+            scratch_dir: Some(self.data_dir.join("containers")),
+            leftovers_after: LEFTOVERS_AFTER,
+            fuel_counter: self.fuel_counter,
+            debugging: self.debugging.clone(),
+            ..defaults
+        }
+    }
 }
 
 /// The limits that a node applies to its pods.

@@ -34,9 +34,8 @@ use husk_api::{core_meta, core_spec};
 use husk_core::event::{Event, EventKind};
 use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
-use husk_engine::internal::StaleCode;
-use husk_engine::{Container, Engine};
-use husk_util::internal::{delayed_ticks, idle, ticks};
+use husk_engine::{Container, Engine, StaleCode};
+use husk_util::{delayed_ticks, idle, ticks};
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -50,7 +49,7 @@ use self::restore::DeferredRecord;
 use self::saved_logs::SavedLogs;
 use self::shortage::Shortages;
 use crate::checkpoint::{Checkpointer, RestoredState};
-use crate::config::KubeletSettings;
+use crate::config::KubeletConfig;
 use crate::container::histories::Histories;
 use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
@@ -86,7 +85,7 @@ enum Step {
 
 /// The state of the main task: the core, and the pods, instances and background tasks that exist on its behalf.
 pub(crate) struct Driver {
-    config: KubeletSettings,
+    config: KubeletConfig,
     deps: NodeDeps,
     /// The lifecycle engine.
     node: Node,
@@ -135,7 +134,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(
-        config: KubeletSettings,
+        config: KubeletConfig,
         deps: NodeDeps,
         engine: Engine,
         addresses: Addresses,
@@ -513,7 +512,7 @@ impl Driver {
         let sender = self.result_sender.clone();
         // The task would otherwise have room for two copies of the future.
         let work = Box::pin(work);
-        let task = husk_engine::task::spawn(async move {
+        let task = husk_util::task::spawn(async move {
             let _ = sender.send(work.await);
         });
         task.abort_handle()
@@ -521,7 +520,7 @@ impl Driver {
 
     fn spawn_blocking_task(&self, work: impl FnOnce() -> TaskResult + Send + 'static) {
         let sender = self.result_sender.clone();
-        husk_engine::task::detach(move || {
+        husk_util::task::detach(move || {
             let _ = sender.send(work());
         });
     }

@@ -7,10 +7,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use husk_api::containers;
-use husk_api::internal::workload_name;
-use husk_images::Digest;
-use husk_images::internal::{digest, former_alias, guest_name};
+use husk_api::{containers, workload_name};
+use husk_images::{Digest, former_alias, guest_name};
 use k8s_openapi::api::core::v1::{Container, PodSpec, Volume, VolumeMount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
@@ -126,7 +124,7 @@ fn fingerprint(metadata: &ObjectMeta, spec: &PodSpec, container: &Container) -> 
         Vec::from_iter(sources),
         Vec::from_iter(mounts),
     ]);
-    digest(fields.to_string().as_bytes())
+    Digest::of(fields.to_string().as_bytes())
 }
 
 /// Returns whether a container of `modbus` is known to read its register map from a ConfigMap.

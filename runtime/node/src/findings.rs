@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-pub use husk_api::internal::health::{Finding, FindingKind, ObjectName};
+pub use husk_api::health::{Finding, FindingKind, ObjectName};
 use husk_core::Input;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
-use husk_engine::internal::tls_attempt;
 use husk_engine::{Container, Log};
 use tokio::sync::watch;
 
@@ -64,7 +63,7 @@ impl Findings {
 
     /// Publishes an instance's first attempt to connect to a TLS destination. Never returns.
     pub(crate) async fn follow_tls(&self, instance: &InstanceRef, container: &Container) -> std::convert::Infallible {
-        tls_attempt(container).await;
+        container.tls_attempt().await;
         self.replace(&instance.pod, &instance.container, &|_| false, Some(FindingKind::UsesTls));
         std::future::pending().await
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use husk_engine::internal::Shortage;
+use husk_util::Shortage;
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
 
 use crate::container::instance::{ExecFailure, exec};

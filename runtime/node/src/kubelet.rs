@@ -10,24 +10,23 @@ use husk_core::Input;
 use husk_core::eviction::EvictionConfig;
 use husk_core::io::PodUid;
 use husk_engine::{Engine, EngineError, Log};
-use husk_images::Images;
-use husk_images::internal::{KeyRemoval, RegistryAccess};
-use husk_util::internal::task::BoxFuture;
-use husk_util::internal::{inherit, monitor};
+use husk_images::{Images, KeyRemoval, RegistryAccess};
+use husk_util::task::BoxFuture;
+use husk_util::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
-use crate::config::{KubeletConfig, KubeletOptions, KubeletSettings};
+use crate::config::KubeletConfig;
 use crate::container::histories::Histories;
 use crate::container::logs::Logs;
 use crate::driver::{Command, Driver};
 use crate::findings::{Finding, Findings};
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
+use crate::net::NodeNetwork;
 use crate::net::addresses::Addresses;
-use crate::net::{NetworkConfig, NodeNetwork};
 use crate::pod::LocalPod;
 use crate::pod::preflight::{self, PreflightError};
 use crate::pod::preparation::{self, Prepared};
@@ -80,11 +79,6 @@ pub struct Kubelet {
     epoch: SystemTime,
 }
 
-/// Returns the workloads for which a kubelet has no room.
-pub fn backlog(kubelet: &Kubelet) -> crate::backlog::Backlog {
-    kubelet.deps.backlog.clone()
-}
-
 /// A handle to an applied pod.
 #[derive(Clone, Debug)]
 pub struct PodHandle {
@@ -97,45 +91,22 @@ pub struct PodHandle {
 impl Kubelet {
     /// Starts a kubelet on the current runtime. Dropping the handle stops the kubelet and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
-    pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
-        Self::start_with_settings(config.into(), None)
-    }
-
-    /// Starts a kubelet that restores the pods of the previous run. Their state is kept when the kubelet stops, so that
-    /// the next run can resume them.
-    pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
-        Self::start_with_settings(config.into(), Some(restored))
-    }
-
-    /// Like [`start`](Self::start) or [`restore`](Self::restore), with the given network settings and options. A kubelet
-    /// without a restored state saves no logs.
-    pub fn start_with_options(
-        config: KubeletConfig,
-        network: NetworkConfig,
-        restored: Option<RestoredState>,
-        options: KubeletOptions,
-    ) -> Result<Self, KubeletError> {
-        let mut settings = KubeletSettings { network, logs: options.logs, ..config.into() };
-        settings.engine.fuel_counter = options.fuel_counter;
-        Self::start_with_settings(settings, restored)
-    }
-
-    /// Like [`start`](Self::start) or [`restore`](Self::restore), with all settings.
-    #[doc(hidden)]
-    pub fn start_with_settings(config: KubeletSettings, restored: Option<RestoredState>) -> Result<Self, KubeletError> {
+    ///
+    /// With a `restored` state, it continues the pods of the previous run, and keeps their state for the next one.
+    pub fn start(config: KubeletConfig, restored: Option<RestoredState>) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
-        let engine = Engine::with_settings(config.engine.clone())?;
+        let engine = Engine::new(config.engine())?;
         config.needed_modules.clone().into_iter().for_each(|modules| engine.keep_code(modules));
-        husk_engine::internal::report_clock_with(|| crate::host::time::status().known);
+        husk_engine::report_clock_with(|| crate::host::time::status().known);
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
-        let images = Images::with_access(
+        let images = Images::new(
             config.images.clone(),
             config.images_config.clone(),
             path,
             config.limits.metering,
-            RegistryAccess { fuel_counter: config.engine.fuel_counter, ..config.access.clone() },
+            RegistryAccess { fuel_counter: config.fuel_counter, ..config.access.clone() },
         )
         .with_host_paths(config.host_paths.clone());
         // A restored pod must not start with the code of a removed key.
@@ -174,7 +145,7 @@ impl Kubelet {
             deps,
             node_name,
             epoch: driver.epoch,
-            driver: husk_engine::task::spawn(inherit(monitor("kubelet", driver.run(command_receiver)))),
+            driver: husk_util::task::spawn(inherit(monitor("kubelet", driver.run(command_receiver)))),
         })
     }
 
@@ -235,7 +206,6 @@ impl Kubelet {
     }
 
     /// Returns a receiver for the facts about pods that their statuses do not contain.
-    #[doc(hidden)]
     pub fn findings(&self) -> watch::Receiver<Vec<Finding>> {
         self.findings.0.subscribe()
     }
@@ -247,7 +217,6 @@ impl Kubelet {
     }
 
     /// Like [`apply`](Self::apply), but calls `before_start` while no container of a new pod can have written to its log.
-    #[doc(hidden)]
     pub fn apply_with(&self, pod: Pod, base: PathBuf, before_start: &mut dyn FnMut(&PodHandle)) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
         let logs = self.logs.for_pod(&uid, &pod);
@@ -291,7 +260,6 @@ impl Kubelet {
     }
 
     /// Adds a record of the previous run that was not available at the start. It is restored when its pod is applied.
-    #[doc(hidden)]
     pub fn defer_record(&self, record: husk_core::record::PodRecord) {
         let _ = self.commands.send(Command::DeferRecord(Box::new(record)));
     }
@@ -309,7 +277,6 @@ impl Kubelet {
     }
 
     /// Returns the current state of one pod, or `None` if it is unknown or the kubelet has stopped.
-    #[doc(hidden)]
     pub async fn pod(&self, uid: &PodUid) -> Option<PodState> {
         let (reply, pod) = oneshot::channel();
         let _ = self.commands.send(Command::GetPod(uid.clone(), reply));
@@ -355,43 +322,48 @@ impl Kubelet {
     pub fn epoch(&self) -> SystemTime {
         self.epoch
     }
-}
 
-/// Returns a future that gets a pod ready to start. `base` is the agent's data directory.
-pub fn prepare(kubelet: &Kubelet, pod: Pod, base: PathBuf) -> BoxFuture<'static, Result<Prepared, String>> {
-    let deps = kubelet.deps.clone();
-    let engine = kubelet.engine.clone();
-    Box::pin(async move { preparation::prepare(&pod, &base, &deps, &engine).await })
-}
-
-/// Fails if an image of the pod would lose its last trusted signature with the removed keys.
-pub async fn verify_without(kubelet: &Kubelet, pod: &Pod, removal: &KeyRemoval) -> Result<(), String> {
-    let Some(spec) = &pod.spec else { return Ok(()) };
-    for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
-        let name = container.image.as_deref().unwrap_or_default();
-        // The tag of a held or restored pod, or of one from a bundle, may have moved to another image.
-        let shipped = kubelet.deps.images.for_pod(&pod.metadata, Some(spec)).shipped_id(name).await;
-        let kept = crate::references::pinned_image(&pod.metadata, name);
-        for name in [Some(name), kept.as_deref(), shipped.as_deref()] {
-            let Some(name) = name else { continue };
-            let verified = kubelet.deps.images.verify_without(name, removal, kubelet.deps.pull_secrets(pod).0).await;
-            verified.map_err(|failure| format!("image {name}: {failure}"))?;
-        }
+    /// Returns a future that gets a pod ready to start. `base` is the agent's data directory.
+    pub fn prepare(&self, pod: Pod, base: PathBuf) -> BoxFuture<'static, Result<Prepared, String>> {
+        let deps = self.deps.clone();
+        let engine = self.engine.clone();
+        Box::pin(async move { preparation::prepare(&pod, &base, &deps, &engine).await })
     }
-    Ok(())
-}
 
-/// Returns the node's services for the pods of a microcontroller, whose objects are in `references`.
-pub fn remote(
-    kubelet: &Kubelet,
-    references: Arc<dyn crate::References>,
-    data_dir: PathBuf,
-) -> std::io::Result<crate::remote::Remote> {
-    Ok(crate::remote::Remote {
-        deps: NodeDeps { references, ..kubelet.deps.clone() },
-        engine: kubelet.engine.clone(),
-        network: kubelet.network.clone(),
-        addresses: Arc::new(Addresses::for_current_user()?),
-        data_dir,
-    })
+    /// Fails if an image of the pod would lose its last trusted signature with the removed keys.
+    pub async fn verify_without(&self, pod: &Pod, removal: &KeyRemoval) -> Result<(), String> {
+        let Some(spec) = &pod.spec else { return Ok(()) };
+        for container in spec.init_containers.as_deref().unwrap_or_default().iter().chain(&spec.containers) {
+            let name = container.image.as_deref().unwrap_or_default();
+            // The tag of a held or restored pod, or of one from a bundle, may have moved to another image.
+            let shipped = self.deps.images.for_pod(&pod.metadata, Some(spec)).shipped_id(name).await;
+            let kept = crate::references::pinned_image(&pod.metadata, name);
+            for name in [Some(name), kept.as_deref(), shipped.as_deref()] {
+                let Some(name) = name else { continue };
+                let verified = self.deps.images.verify_without(name, removal, self.deps.pull_secrets(pod).0).await;
+                verified.map_err(|failure| format!("image {name}: {failure}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the node's services for the pods of a microcontroller, whose objects are in `references`.
+    pub fn remote(
+        &self,
+        references: Arc<dyn crate::References>,
+        data_dir: PathBuf,
+    ) -> std::io::Result<crate::remote::Remote> {
+        Ok(crate::remote::Remote {
+            deps: NodeDeps { references, ..self.deps.clone() },
+            engine: self.engine.clone(),
+            network: self.network.clone(),
+            addresses: Arc::new(Addresses::for_current_user()?),
+            data_dir,
+        })
+    }
+
+    /// Returns the workloads for which a kubelet has no room.
+    pub fn backlog(&self) -> crate::backlog::Backlog {
+        self.deps.backlog.clone()
+    }
 }

@@ -16,7 +16,7 @@
 //! }"#)?;
 //! husk_api::default_pod(&mut pod);
 //!
-//! let kubelet = Kubelet::start(config)?;
+//! let kubelet = Kubelet::start(config, None)?;
 //! let mut updates = kubelet.watch();
 //! kubelet.apply(pod, std::env::current_dir()?);
 //! while !matches!(updates.recv().await?, NodeUpdate::Status { status, .. } if status.phase.is_terminal()) {}
@@ -40,7 +40,6 @@ cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
         mod backlog;
         mod checkpoint;
-        mod compat;
         mod config;
         pub mod container;
         mod driver;
@@ -68,7 +67,7 @@ cfg_if::cfg_if! {
         mod write_budget;
 
         pub use checkpoint::{Checkpointer, Restored, RestoredState};
-        pub use config::{KubeletConfig, KubeletOptions, NodeLimits};
+        pub use config::{KubeletConfig, NodeLimits};
         pub use host::open_files::check_open_files;
         pub use host::peripherals::Peripherals;
         pub use kubelet::{Kubelet, KubeletError, PodHandle};
@@ -79,32 +78,24 @@ cfg_if::cfg_if! {
         pub use updates::NodeUpdate;
         pub use updates::pod_state::PodState;
         pub use updates::view::ContainerView;
+        pub use backlog::Backlog;
+        pub use container::log_store::buffer::{BUFFER_INTERVAL, has_spare_memory};
+        pub use container::log_store::format::{cut_note, saved_raw_lines};
+        pub use container::log_store::tail::Tail;
+        pub use exemptions::Exemptions;
+        pub use exits::{Exit, ExitObserver};
+        pub use findings::{Finding, FindingKind, ObjectName};
+        pub use hooks::HOOK_FAILED;
+        pub use host::machine::cache_limits;
+        pub use job::JOB_NAME_LABEL;
+        pub use pod::annotations::annotation_errors;
+        pub use pod::conditions::failing_duties;
+        pub use pod::preparation::Prepared;
+        pub use pod::pull_secrets::pull_keyring;
+        pub use references::NetworkUpdate;
+        pub use remote::{Remote, RemoteSockets};
+        pub use updates::view::container_statuses;
+        pub use volumes::memory::{memory_volumes_dir, private_memory_paths};
+        pub use write_budget::{WriteBudget, WriteClass, WriteSource};
     }
-}
-
-/// Items for the other Husk crates. They may change in any version.
-#[cfg(target_os = "linux")]
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::backlog::Backlog;
-    pub use crate::config::KubeletSettings;
-    pub use crate::container::log_store::buffer::{BUFFER_INTERVAL, has_spare_memory};
-    pub use crate::container::log_store::format::{cut_note, saved_raw_lines};
-    pub use crate::container::log_store::tail::Tail;
-    pub use crate::exemptions::Exemptions;
-    pub use crate::exits::{Exit, ExitObserver};
-    pub use crate::findings::{Finding, FindingKind, ObjectName};
-    pub use crate::hooks::HOOK_FAILED;
-    pub use crate::host::machine::cache_limits;
-    pub use crate::job::JOB_NAME_LABEL;
-    pub use crate::kubelet::{backlog, prepare, remote, verify_without};
-    pub use crate::pod::annotations::annotation_errors;
-    pub use crate::pod::conditions::failing_duties;
-    pub use crate::pod::preparation::Prepared;
-    pub use crate::pod::pull_secrets::pull_keyring;
-    pub use crate::references::NetworkUpdate;
-    pub use crate::remote::{Remote, RemoteSockets};
-    pub use crate::updates::view::container_statuses;
-    pub use crate::volumes::memory::{memory_volumes_dir, private_memory_paths};
-    pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

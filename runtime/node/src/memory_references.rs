@@ -59,11 +59,6 @@ impl MemoryReferences {
         self.change(|objects| objects.claims = claims);
     }
 
-    /// Replaces all Services.
-    pub fn set_services(&self, services: Vec<Service>) {
-        self.change(|objects| objects.network.services = services);
-    }
-
     /// Replaces all Services, NetworkPolicies and listed endpoints.
     pub fn set_network_objects(&self, network: NetworkObjects) {
         self.change(|objects| objects.network = network);

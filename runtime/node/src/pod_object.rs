@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_util::internal::Interner;
+use husk_util::Interner;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

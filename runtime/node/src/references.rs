@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use husk_api::NetworkObjects;
-use husk_api::internal::trial::KEPT;
 use husk_api::replica::is_replica_metadata;
+use husk_api::trial::KEPT;
 use husk_core::selector::Labels;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -31,13 +31,11 @@ pub trait References: Send + Sync + 'static {
 
     /// Returns a message if an object of `configmaps` or `secrets` that was not returned exists, but could not be read.
     /// Even an optional reference must then wait.
-    #[doc(hidden)]
     fn read_error(&self, _resource: &str, _namespace: &str, _name: &str) -> Option<String> {
         None
     }
 
     /// Returns a number that increases with each change of an object of `configmaps` or `secrets`, if that may exist.
-    #[doc(hidden)]
     fn revision(&self, resource: &str, namespace: &str, name: &str) -> Option<u64> {
         let exists = match resource {
             "secrets" => self.secret(namespace, name).is_some(),
@@ -47,27 +45,22 @@ pub trait References: Send + Sync + 'static {
     }
 
     /// Returns the name under which this source provides a kept version of a ConfigMap or a Secret, if it has it.
-    #[doc(hidden)]
     fn kept_name(&self, _namespace: &str, _id: &str) -> Option<String> {
         None
     }
 
     /// Returns the Services and NetworkPolicies, and the endpoints that users have listed.
     fn network_objects(&self) -> NetworkObjects {
-        let mut objects = NetworkObjects::default();
-        objects.services = self.services().to_vec();
-        objects
+        NetworkObjects { services: self.services().to_vec(), ..NetworkObjects::default() }
     }
 
     /// Returns the present version of the network objects and the namespaces.
-    #[doc(hidden)]
     fn network_version(&self) -> u64 {
         0
     }
 
     /// Returns the changes after a [version](Self::network_version), or `None` if all objects must be read again.
     /// A source that returns changes lists its policies in the order of their namespaces and names.
-    #[doc(hidden)]
     fn network_update(&self, _version: u64) -> Option<NetworkUpdate> {
         None
     }

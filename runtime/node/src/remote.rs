@@ -8,9 +8,8 @@ use std::sync::Arc;
 use husk_api::EnvSources;
 use husk_core::event::Event;
 use husk_core::spec::{PullPolicy, ResourceList};
-use husk_engine::Engine;
-use husk_engine::internal::{Dialer, TlsVolume, remote_dialer};
 use husk_engine::net::ServerConfig;
+use husk_engine::{Dialer, Engine, TlsVolume};
 use husk_images::{ImageUnavailable, PullContext, ResolvedImage};
 use k8s_openapi::api::core::v1::{ConfigMap, Container, KeyToPath, Pod, Secret, Service};
 use tokio::sync::mpsc;
@@ -38,7 +37,7 @@ impl Remote {
     pub async fn image(&self, pod: &Pod, name: &str, policy: PullPolicy) -> Result<ResolvedImage, ImageUnavailable> {
         let context = PullContext::with(self.deps.pull_secrets(pod).0);
         let images = self.deps.images.for_workload(&pod.metadata, pod.spec.as_ref());
-        images.ensure(name, &self.data_dir, policy, &context).await
+        images.ensure(name, None, &self.data_dir, policy, &context, &mut None).await
     }
 
     /// Returns the command line and the environment of a container. There are no variables for Services, which would
@@ -71,7 +70,7 @@ impl Remote {
 
         // A guest outlives the agent, and must not find another socket under a handle of the previous one.
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()) as u16;
-        let dialer = remote_dialer(&self.engine, &attachment, address.ip(), seed);
+        let dialer = self.engine.remote_dialer(&attachment, address.ip(), seed);
         Ok(Some(RemoteSockets { dialer, node: self.network.clone(), network, address }))
     }
 }
@@ -114,7 +113,7 @@ impl Referenced {
         self.pod.metadata.namespace.as_deref().unwrap_or_default()
     }
 
-    fn destinations(&self) -> Result<Vec<husk_engine::internal::TlsDestination>, String> {
+    fn destinations(&self) -> Result<Vec<husk_engine::TlsDestination>, String> {
         let destinations = tls::destinations_with(&self.pod, &|name| Arc::new(Volume { name, sources: self.clone() }));
         destinations.map_err(|error| format!("annotation {}: {error}", tls::ANNOTATION))
     }
@@ -181,6 +180,6 @@ impl TlsVolume for Volume {
     }
 
     fn read(&self, file: &str) -> io::Result<String> {
-        Ok(husk_util::internal::pem::normalize(&self.content(file).ok_or(io::ErrorKind::NotFound)?))
+        Ok(husk_util::pem::normalize(&self.content(file).ok_or(io::ErrorKind::NotFound)?))
     }
 }

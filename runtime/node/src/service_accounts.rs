@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use husk_engine::Mount;
-use husk_engine::internal::{DEFERRED_DIR, MemoryDir};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_engine::{DEFERRED_DIR, MemoryDir, Mount};
+use husk_util::{Durability, FileMode, Replacement};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::pod_object::PodObject;
@@ -100,7 +99,7 @@ impl AccountDir {
     /// Removes the token that an earlier run of the agent may have left on the disk.
     pub(crate) fn remove_from_disk(&self) {
         // What remains is removed with the pod.
-        let _ = husk_engine::remove_tree(&self.on_disk);
+        let _ = husk_util::remove_tree(&self.on_disk);
     }
 
     /// Prevents further writes. The call of a killed guest could otherwise create the directory after its removal.

@@ -42,8 +42,8 @@ pub(crate) fn requester(
     spec: &PodSpec,
     meta: &husk_core::spec::PodMeta,
     instance: Option<husk_core::io::InstanceRef>,
-) -> std::sync::Arc<husk_engine::internal::Requester> {
-    use husk_core::internal::Entitlement;
+) -> std::sync::Arc<husk_engine::Requester> {
+    use husk_core::compilation::Entitlement;
 
     let entitlement = match memory_request(spec) {
         0 if spec.is_critical(meta) => Entitlement::Critical,
@@ -53,7 +53,7 @@ pub(crate) fn requester(
         _ => Entitlement::Requested,
     };
     let cpu_limit = of_pod(spec).limit;
-    husk_engine::internal::Requester { instance, priority: spec.priority(), entitlement, cpu_limit }.into()
+    husk_engine::Requester { instance, priority: spec.priority(), entitlement, cpu_limit }.into()
 }
 
 /// Returns a container's memory limit in bytes. As elsewhere in Kubernetes, 0 means no limit.

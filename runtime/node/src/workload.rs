@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use husk_api::internal::view;
-use husk_core::internal::Holder;
+use husk_api::view;
+use husk_core::shortage::Holder;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 

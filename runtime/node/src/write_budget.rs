@@ -144,7 +144,6 @@ impl WriteBudget {
     /// Returns whether a Job may create this Pod, or a CronJob this Job.
     ///
     /// The last fifth of the bucket is shared by workload, so that one Job cannot stop all others.
-    #[doc(hidden)]
     pub fn admits_run(&self, now: Instant, object: &Value) -> bool {
         // Crash loops can keep the bucket at the level for records, so this level is lower.
         if self.available(now) >= self.bytes_per_day / 5 {
@@ -157,7 +156,6 @@ impl WriteBudget {
     }
 
     /// Counts a Pod that a Job has created towards the share of its workload.
-    #[doc(hidden)]
     pub fn count_run(&self, pod: &Value) {
         self.state().runs.add(&Workload::from_object(pod));
     }

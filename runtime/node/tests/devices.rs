@@ -7,13 +7,12 @@ mod fakes;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use husk_core::io::PodUid;
 use husk_core::status::ConditionStatus;
 use husk_engine::OutputWiring;
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripherals, PodHandle};
+use husk_images::ImageTable;
+use husk_node::{Kubelet, KubeletConfig, Peripherals, PodHandle};
 use husk_test_support::async_wait::until_true;
 use k8s_openapi::api::core::v1::Pod;
 use tempfile::TempDir;
@@ -42,16 +41,12 @@ impl Board {
             light.output("led", OutputWiring::default()),
         ]);
         let config = KubeletConfig {
-            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new(["edge-gateway", "blinky"].map(|name| (name.into(), guest(name)))),
-            images_config: ImagesConfig::default(),
             devices,
-            references: Arc::new(MemoryReferences::default()),
-            node_name: "board".into(),
-            limits: NodeLimits::default(),
+            ..KubeletConfig::new(dir.path().join("data"), "board")
         };
-        let node = Kubelet::start(config).expect("an agent");
+        let node = Kubelet::start(config, None).expect("an agent");
         node.peripherals().check().await;
         Self { node, dir, sensor, relay, light }
     }

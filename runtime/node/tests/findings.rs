@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use husk_api::k8s::Pod;
-use husk_node::internal::FindingKind;
+use husk_node::FindingKind;
 use serde_json::json;
 
 use crate::volumes::Fixture;

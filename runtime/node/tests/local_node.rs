@@ -2,12 +2,10 @@
 
 use std::cell::Cell;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use husk_core::status::{ContainerState, ContainerStatus, Phase};
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
+use husk_node::{Kubelet, KubeletConfig, NodeUpdate};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use tokio::sync::broadcast::Receiver;
@@ -29,17 +27,8 @@ const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_star
 
 pub(crate) fn node(dir: &Path) -> Kubelet {
     std::fs::write(dir.join("endless.wat"), GUEST).expect("written");
-    let config = KubeletConfig {
-        data_dir: dir.join("data"),
-        cache_dir: None,
-        images: ImageTable::new([]),
-        images_config: ImagesConfig::default(),
-        devices: Peripherals::default(),
-        references: Arc::new(MemoryReferences::default()),
-        node_name: "test".into(),
-        limits: NodeLimits::default(),
-    };
-    Kubelet::start(config).expect("an agent")
+    let config = KubeletConfig::new(dir.join("data"), "test");
+    Kubelet::start(config, None).expect("an agent")
 }
 
 fn pod() -> Pod {

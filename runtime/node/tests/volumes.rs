@@ -7,8 +7,8 @@ use std::time::Duration;
 use husk_api::k8s::{ConfigMap, Pod, Secret};
 use husk_core::status::{ContainerState, Phase, PodStatus};
 use husk_engine::Log;
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals, PodHandle};
+use husk_images::ImageTable;
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeUpdate, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
@@ -29,16 +29,12 @@ impl Fixture {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let references = Arc::new(MemoryReferences::default());
         let config = KubeletConfig {
-            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new([("busybox".into(), husk_prerequisites::built::guest("toolbox.wasm"))]),
-            images_config: ImagesConfig::default(),
-            devices: Peripherals::default(),
             references: references.clone(),
-            node_name: "test".into(),
-            limits: NodeLimits::default(),
+            ..KubeletConfig::new(dir.path().join("data"), "test")
         };
-        let node = Kubelet::start(config).expect("an agent");
+        let node = Kubelet::start(config, None).expect("an agent");
         let updates = node.watch();
         Self { dir, node, references, updates, last_status: None }
     }

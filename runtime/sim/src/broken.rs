@@ -39,6 +39,3 @@ macro_rules! rule {
     };
 }
 pub(crate) use rule;
-
-#[allow(deprecated)]
-pub use crate::compat::Broken;

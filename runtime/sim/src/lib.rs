@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod broken;
-mod compat;
 pub mod counts;
 mod invariants;
 pub mod manifest;
@@ -22,6 +21,3 @@ mod world;
 pub use broken::Violation;
 pub use play::{Watch, play};
 pub use scenario::{Scenario, Subject};
-
-#[allow(deprecated)]
-pub use crate::compat::{Broken, Span, span};

@@ -14,9 +14,6 @@ use crate::counts::Counts;
 use crate::play::{End, play_out};
 use crate::random::{self, Case};
 
-#[allow(deprecated)]
-pub use crate::compat::judge;
-
 /// Result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {

@@ -41,14 +41,8 @@ impl Geometry {
     }
 }
 
-/// Returns the number of bytes up to the end of the last used cluster of a file system image.
-pub fn used_size(image: &impl Disk) -> io::Result<u64> {
-    used_size_at(image, 0)
-}
-
-/// Like [`used_size`], for the file system at byte `start` of a disk.
-#[doc(hidden)]
-pub fn used_size_at(image: &impl Disk, start: u64) -> io::Result<u64> {
+/// Returns the number of bytes up to the end of the last used cluster of the file system at byte `start` of a disk.
+pub fn used_size(image: &impl Disk, start: u64) -> io::Result<u64> {
     let geometry = Geometry::read(image, start)?;
     let (mut clusters, mut first_unused) = (0, 0);
     for index in 0..geometry.table_size / SECTOR_SIZE {
@@ -82,14 +76,12 @@ pub(crate) fn find(disk: &impl Disk, start: u64, name: &[u8; 11]) -> io::Result<
 }
 
 /// Returns the content of a file as `find` locates it, unless it is damaged or larger than `limit` bytes.
-#[doc(hidden)]
 pub fn read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> Option<Vec<u8>> {
     try_read(disk, start, name, limit).ok()
 }
 
 /// Like [`read`], with the cause of a failure. Damage is reported as `InvalidData`, or as `UnexpectedEof` if it points
 /// beyond the disk.
-#[doc(hidden)]
 pub fn try_read(disk: &impl Disk, start: u64, name: &[u8; 11], limit: usize) -> io::Result<Vec<u8>> {
     let geometry = Geometry::read(disk, start)?;
     let found = find(disk, start, name)?.filter(|(_, size)| geometry.cluster_size > 0 && *size <= limit as u64);

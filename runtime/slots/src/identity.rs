@@ -87,7 +87,7 @@ impl DiskId {
 mod tests {
     use super::*;
     use crate::faulty_disk::FaultyDisk;
-    use crate::partitions::{NEW_DATA, Partitions, grow_with_sectors};
+    use crate::partitions::{NEW_DATA, Partitions, grow};
 
     const DISK_SIZE: u64 = 4 << 30;
 
@@ -109,7 +109,7 @@ mod tests {
                     disk.writes_until_cut.set(cut);
                     let is_done = DiskId::read(&disk, DISK_SIZE).expect("a table").0.is_unique();
                     let assigned = if is_done { Ok(()) } else { own.assign(&disk, DISK_SIZE, sector_size) };
-                    let _ = assigned.and_then(|()| grow_with_sectors(&disk, NEW_DATA.start, DISK_SIZE, sector_size));
+                    let _ = assigned.and_then(|()| grow(&disk, NEW_DATA.start, DISK_SIZE, sector_size));
                     assert!(Table::read_exact(&disk, DISK_SIZE, sector_size).is_some(), "{sector_size}, {cuts}");
                 }
 

@@ -6,8 +6,8 @@
 #![forbid(unsafe_code)]
 
 mod boot_guard;
-mod checksums;
-mod der;
+pub mod checksums;
+pub mod der;
 pub mod fat;
 #[cfg(test)]
 mod faulty_disk;
@@ -22,36 +22,18 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
+pub use self::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, STARTER_FILE, label, label_offset, write_label};
+pub use self::fat::pristine::Pristine;
+pub use self::fat::tree::read as read_fat_tree;
+pub use self::fat::write::{FatFile, image as fat_image};
+pub use self::fat::{read as read_fat_file, try_read as try_read_fat_file, used_size as fat_used_size};
+pub use self::firmware::find_firmware;
+pub use self::identity::{DiskId, IMAGE_TABLES_END};
+pub use self::partitions::{CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow};
 pub use self::state::BootState;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::boot_guard::{BootGuard, KERNEL_FILE, LABEL_FILE, STARTER_FILE, label, label_offset, write_label};
-    pub use crate::fat::pristine::Pristine;
-    pub use crate::fat::tree::read as read_fat_tree;
-    pub use crate::fat::used_size_at as fat_used_size;
-    pub use crate::fat::write::{FatFile, image as fat_image};
-    pub use crate::fat::{read as read_fat_file, try_read as try_read_fat_file};
-    pub use crate::firmware::find_firmware;
-    pub use crate::identity::{DiskId, IMAGE_TABLES_END};
-    pub use crate::partitions::{
-        CARD_SIZE, LARGE_SLOT_SIZE, NEW_DATA, Partition, Partitions, Scheme, VENDOR_AREA, grow, grow_with_sectors,
-    };
-
-    /// The checksums of a slot's files.
-    pub mod checksums {
-        pub use crate::checksums::{FILE, find_damaged, list};
-    }
-
-    /// A reader of DER.
-    pub mod der {
-        pub use crate::der::{certificate_fields, children, content};
-    }
-
-    /// Name of the file that identifies a build. It is in the root of the slot, and in `/etc/husk` of the initramfs.
-    pub const BUILD_ID: &str = "BUILDID";
-}
+/// Name of the file that identifies a build. It is in the root of the slot, and in `/etc/husk` of the initramfs.
+pub const BUILD_ID: &str = "BUILDID";
 
 /// Size of a sector in bytes.
 pub const SECTOR_SIZE: u64 = 512;

@@ -191,12 +191,7 @@ fn logical(disk: &impl Disk, extended: u64) -> Option<[(u64, Range<u64>); 2]> {
 
 /// Extends the partition that starts at byte `start` to the end of the disk, if it is the last one. Returns whether
 /// the table has changed. After a power cut the old or the new size applies, and the next call continues.
-pub fn grow(disk: &impl Disk, start: u64, disk_size: u64) -> io::Result<bool> {
-    grow_with_sectors(disk, start, disk_size, SECTOR_SIZE)
-}
-
-/// Like [`grow`], for a disk whose logical sectors have `sector_size` bytes.
-pub fn grow_with_sectors(disk: &impl Disk, start: u64, disk_size: u64, sector_size: u64) -> io::Result<bool> {
+pub fn grow(disk: &impl Disk, start: u64, disk_size: u64, sector_size: u64) -> io::Result<bool> {
     let first = disk.read_sector(0)?;
     let Some(mut table) = PartitionTable::parse(first) else { return Ok(false) };
 
@@ -272,10 +267,10 @@ mod tests {
             let disk = FaultyDisk::default();
             let new = Partitions::create(&disk, scheme).expect("a table");
             assert_eq!((new.slot(Slot::B).size(), &new.data.range), (LARGE_SLOT_SIZE, &NEW_DATA));
-            assert!(!grow(&disk, new.loader.range.start, DISK_SIZE).expect("no error"));
+            assert!(!grow(&disk, new.loader.range.start, DISK_SIZE, SECTOR_SIZE).expect("no error"));
 
-            assert!(grow(&disk, NEW_DATA.start, DISK_SIZE).expect("grown"));
-            assert!(!grow(&disk, NEW_DATA.start, DISK_SIZE).expect("no error"));
+            assert!(grow(&disk, NEW_DATA.start, DISK_SIZE, SECTOR_SIZE).expect("grown"));
+            assert!(!grow(&disk, NEW_DATA.start, DISK_SIZE, SECTOR_SIZE).expect("no error"));
             let grown = Partitions::read(&disk, DISK_SIZE).expect("a card");
             assert!(grown.data.range.end >= (8 << 30) - MIB && grown.settings == new.settings, "{scheme:?}");
         }
@@ -288,7 +283,7 @@ mod tests {
             let new = Partitions::create(&disk, Scheme::Gpt).expect("a table");
             for cut in [Some(first_cut), Some(second_cut), None] {
                 disk.writes_until_cut.set(cut);
-                let _ = grow(&disk, NEW_DATA.start, DISK_SIZE);
+                let _ = grow(&disk, NEW_DATA.start, DISK_SIZE, SECTOR_SIZE);
                 assert_eq!(Partitions::read(&disk, DISK_SIZE).expect("a card").states, new.states);
             }
             assert_eq!(Partitions::read(&disk, DISK_SIZE).expect("a card").data.range.end, (8 << 30) - MIB);

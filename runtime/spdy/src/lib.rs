@@ -25,7 +25,6 @@ pub use stream::{NewStream, SendStream, StreamClosed};
 
 /// A violation of the protocol or of a size limit. It ends the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProtocolError {
     /// A control frame has a version other than 3.
     #[error("SPDY version {0} is not supported; use SPDY/3.1")]

@@ -45,7 +45,6 @@ impl Batch {
     }
 
     /// Creates or replaces an object's body and its status, as one change with one version.
-    #[doc(hidden)]
     pub fn put_with_status(self, key: ObjectKey, uid: &str, body: Vec<u8>, status: Vec<u8>, expect: Expect) -> Self {
         self.with(Write::Put { key, uid: uid.to_owned(), body, status: Some(status), expect })
     }
@@ -88,7 +87,6 @@ impl Batch {
 
     /// Marks a batch of object writes that its author would repeat after a crash. It may take effect in memory, and
     /// become durable with the next transaction. No later write is ever durable without it.
-    #[doc(hidden)]
     pub fn deferred(self) -> Self {
         Self { is_deferred: true, ..self }
     }

@@ -26,7 +26,7 @@ pub(crate) struct DeviceKey([u8; KEY_LEN]);
 impl DeviceKey {
     /// Returns the contents of a key file with one new key.
     pub(crate) fn generate_file() -> io::Result<String> {
-        Ok(husk_util::internal::hex(&random::<KEY_LEN>()?) + "\n")
+        Ok(husk_util::hex(&random::<KEY_LEN>()?) + "\n")
     }
 
     /// Parses a key file, which has one key in hexadecimal per line. The result is not empty.

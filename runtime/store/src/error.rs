@@ -113,7 +113,6 @@ impl DiskError {
     }
 
     /// Returns whether the file system is read-only.
-    #[doc(hidden)]
     pub fn is_read_only(&self) -> bool {
         self.error.kind() == io::ErrorKind::ReadOnlyFilesystem
     }
@@ -158,7 +157,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 
 /// Returns whether the disk is read-only or failing, which may pass.
 pub(crate) fn is_fault(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::ReadOnlyFilesystem || husk_util::internal::is_disk_fault(error) || lacks_body(error)
+    error.kind() == io::ErrorKind::ReadOnlyFilesystem || husk_util::is_disk_fault(error) || lacks_body(error)
 }
 
 /// Returns whether a write has failed because of a body that it had to copy.

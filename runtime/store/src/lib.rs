@@ -77,14 +77,11 @@
 mod batch;
 mod bodies;
 mod cipher;
-mod compat;
 mod contents;
 mod disk;
 mod erase;
 mod error;
 mod history;
-#[doc(hidden)]
-pub mod internal;
 mod journal;
 mod key;
 mod medium;
@@ -102,16 +99,18 @@ mod store;
 mod value;
 
 pub use batch::{Batch, Expect};
-pub use error::{CommitError, Conflict, DiskError, InvalidWrite, OpenError, WatchError};
+pub use bodies::Summarize;
+pub use contents::Contents;
+pub use disk::Follow;
+pub use error::{CommitError, Conflict, DiskError, InvalidWrite, OpenError, ReadError, WatchError};
 pub use husk_core::io::Urgency;
 pub use key::ObjectKey;
 pub use medium::{Medium, RawFile};
 pub use meter::Written;
 pub use object::{Change, ChangeKind, Object};
 pub use pending::Limits;
+pub use report::{Finding, LOSS_FACT, UNREADABLE_FACT, loss_fact};
 pub use secrets::{LockedSecrets, is_secret_resource};
-pub use store::opening::{Boot, Opened, Options, Quarantined, Unreadable};
+pub use store::opening::{Boot, Bounds, Opened, Options, Quarantined, Unreadable};
 pub use store::{Changes, Committed, List, Scope, Store};
-
-#[allow(deprecated)]
-pub use compat::*;
+pub use value::ReadFailure;

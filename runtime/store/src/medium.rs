@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use husk_util::internal::{Durability, FileMode, Replacement, lost_found, separate_inode, spare};
+use husk_util::{Durability, FileMode, Replacement, lost_found, separate_inode, spare};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
@@ -93,50 +93,40 @@ pub trait Medium: Debug + Send + Sync {
         Ok(())
     }
     /// Returns whether a file of the journal exists.
-    #[doc(hidden)]
     fn has_journal(&self) -> bool {
         false
     }
     /// Returns the name of copy 0 or 1 of the journal for use in messages.
-    #[doc(hidden)]
     fn journal_name(&self, copy: usize) -> String {
         format!("{}.journal-{copy}", self.name())
     }
     /// Opens or durably creates a copy of the journal.
-    #[doc(hidden)]
     fn open_journal(&self, _copy: usize) -> io::Result<Box<dyn RawFile>> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Returns whether a copy of the journal is marked as lacking frames.
-    #[doc(hidden)]
     fn is_stale(&self, _copy: usize) -> bool {
         false
     }
     /// Durably sets or removes that mark.
-    #[doc(hidden)]
     fn set_stale(&self, _copy: usize, _is_stale: bool) -> io::Result<()> {
         Ok(())
     }
     /// Waits before failed reads are repeated.
-    #[doc(hidden)]
     fn pause(&self, _delay: Duration) {}
     /// Returns the numbers of the sets of unread files in ascending order. It includes 0 after an interrupted move.
-    #[doc(hidden)]
     fn unread(&self) -> io::Result<Vec<u64>> {
         Ok(Vec::new())
     }
     /// Moves the database, the journal and its marks into a new set of unread files.
-    #[doc(hidden)]
     fn keep_unread(&self, _number: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Opens a set for reading. Set 0 consists of the store's own files.
-    #[doc(hidden)]
     fn open_unread(&self, _number: u64) -> io::Result<Box<dyn Medium>> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// Erases a set, if it exists.
-    #[doc(hidden)]
     fn discard_unread(&self, _number: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -36,19 +36,16 @@ pub struct Object {
 
 impl Object {
     /// Returns the part of the body that is in memory, if `body` is only a stub. `Store::load` returns the whole body.
-    #[doc(hidden)]
     pub fn summary(&self) -> Option<&[u8]> {
         self.stub().map(|stub| stub.summary)
     }
 
     /// Returns the length of the whole body.
-    #[doc(hidden)]
     pub fn body_len(&self) -> usize {
         self.stub().map_or(self.body.len(), |stub| stub.len)
     }
 
     /// Returns whether the whole body equals `body`, without reading the disk.
-    #[doc(hidden)]
     pub fn has_body(&self, body: &[u8]) -> bool {
         match self.stub() {
             Some(stub) => stub.len == body.len() && stub.sha256 == ring::digest::digest(&SHA256, body).as_ref(),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::Urgency;
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 
 use crate::key::ObjectKey;
 

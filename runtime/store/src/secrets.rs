@@ -23,7 +23,6 @@ pub fn is_secret_resource(resource: &str) -> bool {
 
 /// The objects that cannot be decrypted. The store does not return them, but keeps them until they are replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LockedSecrets {
     /// The keys of the objects.
     pub objects: Vec<ObjectKey>,

@@ -91,14 +91,6 @@ impl Store {
         Self::open_on(Box::new(FileMedium::new(path)?), options)
     }
 
-    /// Like [`Store::open`], except that a new store is encrypted. An existing one still needs [`Store::encrypt`].
-    ///
-    /// # Errors
-    /// Fails if another agent has the store open, or if the directory is unusable.
-    pub fn open_encrypted(path: &Path, options: Options) -> Result<Opened, OpenError> {
-        opening::open(Box::new(FileMedium::new(path)?), options, true)
-    }
-
     /// Encrypts all Secrets with the first key of the key file, and all later ones too. It writes a new file and
     /// overwrites the old one with zeros, unless that has been done. Must be called on a thread that may block.
     ///
@@ -127,7 +119,7 @@ impl Store {
     /// # Errors
     /// Fails if the medium cannot be read or written.
     pub fn open_on(medium: Box<dyn Medium>, options: Options) -> Result<Opened, OpenError> {
-        opening::open(medium, options, false)
+        opening::open(medium, options)
     }
 
     pub(crate) fn new(disk: Disk, state: State, meter: Arc<Meter>, on_change: Box<dyn Fn(u64) + Send + Sync>) -> Self {
@@ -155,13 +147,11 @@ impl Store {
     ///
     /// # Errors
     /// Fails if neither copy of the journal returns the body.
-    #[doc(hidden)]
     pub fn load(&self, object: &Arc<Object>) -> Result<Arc<Object>, ReadError> {
         if object.summary().is_some() { self.bodies.load(object).map(Arc::new) } else { Ok(object.clone()) }
     }
 
     /// Returns whether any object may be a [stub](Object::summary).
-    #[doc(hidden)]
     pub fn has_stubs(&self) -> bool {
         !self.bodies.is_empty()
     }
@@ -171,7 +161,6 @@ impl Store {
     ///
     /// # Errors
     /// Fails if a body cannot be read. The others are kept regardless.
-    #[doc(hidden)]
     pub fn keep_in_memory(&self, keys: &[ObjectKey]) -> Result<(), ReadError> {
         let objects = keys.iter().filter_map(|key| self.object(key));
         self.bodies.set_resident(objects.filter(|object| object.summary().is_some()).collect())

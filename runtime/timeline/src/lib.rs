@@ -9,7 +9,6 @@
 #![forbid(unsafe_code)]
 
 mod change;
-mod compat;
 mod document;
 mod log;
 mod moment;
@@ -21,15 +20,11 @@ mod stretches;
 mod timeline;
 mod words;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    /// The reason of the event with the memory and the fuel of an exited container. Only timelines have this event.
-    pub const USAGE: &str = "ResourceUsage";
-}
-
 pub use change::{Interruption, LaneState, Role};
 pub use document::{ContainerDocument, Document, ExitDocument, ProbeDocument, Unreadable};
 pub use recorder::{Recorder, SavedTimeline};
 pub use rows::{Kind, Row, rows};
 pub use timeline::{ConditionChange, Exit, Lane, Mark, Probed, Timeline};
+
+/// The reason of the event with the memory and the fuel of an exited container. Only timelines have this event.
+pub const USAGE: &str = "ResourceUsage";

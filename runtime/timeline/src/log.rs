@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use husk_core::Instant;
 
+use crate::USAGE;
 use crate::change::Change;
-use crate::internal::USAGE;
 use crate::runs::{Runs, truncate_to_micros};
 
 /// Encoded changes in the order of recording. Times are in microseconds.

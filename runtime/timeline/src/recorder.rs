@@ -10,8 +10,8 @@ use husk_core::{Action, Input, Instant};
 use jiff::Timestamp;
 
 pub use self::saved::SavedTimeline;
+use crate::USAGE;
 use crate::change::{Change, LaneState, Role};
-use crate::internal::USAGE;
 use crate::log::Log;
 use crate::runs::{Runs, truncate_to_micros};
 use crate::stretches::Stretches;
@@ -300,7 +300,6 @@ impl Recorder {
     /// Records the memory and the fuel of a container that has exited.
     ///
     /// The entry is an event, because earlier releases discard a saved timeline that has a new kind of change.
-    #[doc(hidden)]
     pub fn usage(&mut self, now: Instant, container: &str, message: String) {
         let container = Some(container.to_owned());
         self.log.push(now, &Change::Event { container, warning: false, reason: USAGE.into(), message, count: 1 });

@@ -7,7 +7,6 @@ use semver::Version;
 
 /// Reason why an update was not written, staged or started.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file or a slot cannot be read or written. The text names it and the cause.
     #[error("{0}")]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use husk_core::internal::{self as shared, Health};
+use husk_core::trial::Health;
 use serde::{Deserialize, Serialize};
 
 /// The conditions that must hold after an update if they held before it.
@@ -68,7 +68,6 @@ pub struct Baseline {
 
 impl Baseline {
     /// Records the checks that pass and the pods that are Ready.
-    #[doc(hidden)]
     pub fn new(observation: &Observation) -> Self {
         let mut baseline = Self { checks: observation.checks, ..Self::default() };
         for pod in observation.pods.iter().flatten().filter(|pod| pod.is_ready) {
@@ -82,7 +81,6 @@ impl Baseline {
     }
 
     /// Returns the number of restarts of the required pods, or else the first regression.
-    #[doc(hidden)]
     pub fn compare(&self, now: &Observation) -> Result<u64, String> {
         let pods = now.pods.as_ref().ok_or("the agent does not respond")?;
         let checks = [
@@ -128,13 +126,13 @@ pub enum Verdict {
 pub struct Trial {
     baseline: Baseline,
     settle: Duration,
-    state: shared::Trial,
+    state: husk_core::trial::Trial,
 }
 
 impl Trial {
     /// Starts a trial. The board must become healthy before `deadline`, and then stay so for `settle`.
     pub fn new(baseline: Baseline, deadline: Duration, settle: Duration) -> Self {
-        Self { baseline, settle, state: shared::Trial::new(millis(deadline), millis(settle)) }
+        Self { baseline, settle, state: husk_core::trial::Trial::new(millis(deadline), millis(settle)) }
     }
 
     /// Evaluates an observation that was made `now` after the start of the trial.
@@ -145,12 +143,12 @@ impl Trial {
         let problem = || result.err().unwrap_or_else(|| "a pod that was Ready keeps restarting".to_owned());
 
         match self.state.observe(millis(now), health) {
-            shared::Verdict::Unproven => Verdict::Wait(problem()),
-            shared::Verdict::Settling => {
+            husk_core::trial::Verdict::Unproven => Verdict::Wait(problem()),
+            husk_core::trial::Verdict::Settling => {
                 Verdict::Wait(format!("all checks pass, and must do so for {} s", self.settle.as_secs()))
             }
-            shared::Verdict::Commit => Verdict::Commit,
-            shared::Verdict::Revert => Verdict::RollBack(problem()),
+            husk_core::trial::Verdict::Commit => Verdict::Commit,
+            husk_core::trial::Verdict::Revert => Verdict::RollBack(problem()),
         }
     }
 }

@@ -31,11 +31,13 @@ mod tests;
 mod updater;
 mod write;
 
+pub use delta::packing::{pack, unpack};
 pub use error::Error;
 pub use files::{Directory, Files};
 pub use header::Header;
 pub use health::{Baseline, Checks, Observation, PodHealth, Trial, Verdict};
 pub use operation::{Install, Operation, Reply, WORKER_SUBCOMMAND};
+pub use recovery::{Escrow, RECOVERY_PUBLIC_KEY, RecoverySecret};
 pub use release::{DATA_FORMAT, ENGINE_VERSION, RELEASE_FILE, Release};
 pub use run_dir::{RunDir, is_on_trial, read_status};
 pub use semver::Version;
@@ -44,20 +46,13 @@ pub use status::{Phase, Status};
 pub use updater::{Boot, Host, Source, Updater};
 pub use write::{UpdateSpec, Written, write_update};
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::delta::packing::{pack, unpack};
-    pub use crate::recovery::{Escrow, RECOVERY_PUBLIC_KEY, RecoverySecret};
+/// The actions of the API that begin and cancel the preparation for a firmware update. A worker receives them in
+/// place of an operation.
+pub const FIRMWARE_ACTIONS: [&str; 2] = ["prepare-firmware", "cancel-firmware"];
 
-    /// The actions of the API that begin and cancel the preparation for a firmware update. A worker receives them in
-    /// place of an operation.
-    pub const FIRMWARE_ACTIONS: [&str; 2] = ["prepare-firmware", "cancel-firmware"];
-
-    /// Name of the socket in the [`RunDir`](crate::RunDir) at which process 1 starts a worker for each connection. The
-    /// client sends the operation as one line, followed by its body.
-    pub const WORKER_SOCKET: &str = "workers";
-}
+/// Name of the socket in the [`RunDir`] at which process 1 starts a worker for each connection. The
+/// client sends the operation as one line, followed by its body.
+pub const WORKER_SOCKET: &str = "workers";
 
 /// File name extension of update files.
 pub const EXTENSION: &str = "huskup";

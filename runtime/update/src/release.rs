@@ -21,7 +21,6 @@ pub const DATA_FORMAT: u32 = 1;
 /// The identity of a system image, and the properties that decide whether a board can run it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Release {
     /// Name of the board, as in `cargo xtask boards list`.
     pub board: String,

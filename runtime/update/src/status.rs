@@ -9,7 +9,6 @@ use crate::Slot;
 
 /// The step that the latest update has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Phase {
     /// No update is known.
     Idle,
@@ -48,7 +47,6 @@ impl fmt::Display for Phase {
 /// The running version of a board, and the state of its latest update. It never contains a URL, which may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// Name of the board.
     pub board: String,

@@ -54,13 +54,11 @@ pub trait Host {
     }
 
     /// Fails if the firmware would not start the system in `slot`.
-    #[doc(hidden)]
     fn check_firmware(&self, _slot: Slot) -> Result<(), Error> {
         Ok(())
     }
 
     /// Returns whether the boot loader has started this system because it could not start the other one.
-    #[doc(hidden)]
     fn has_fallen_back(&self) -> bool {
         false
     }

@@ -4,6 +4,8 @@
 
 pub(crate) mod connections;
 
+pub use self::connections::{Callers, connect_as};
+
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Debug};
 use std::pin::Pin;

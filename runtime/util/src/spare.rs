@@ -6,6 +6,9 @@
 
 pub(crate) mod directory;
 
+pub use self::directory::{Writer, orphans, protect_directory, protect_user_files, seal};
+pub use crate::repairs::{report_repair, take_repairs};
+
 use std::fs::{self, File, Metadata};
 use std::hash::Hasher as _;
 use std::io::{self, Write as _};
@@ -13,10 +16,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::internal::{
-    Durability, FileMode, Replacement, Shortage, is_disk_fault, lost_found, parent_dir, separate_inode,
-};
-use crate::repairs::report_repair;
+use crate::{Durability, FileMode, Replacement, Shortage, is_disk_fault, lost_found, parent_dir, separate_inode};
 
 /// The last bytes of a spare. The digit is the version of the format.
 const MAGIC: &[u8] = b"huskspr1";

@@ -16,7 +16,6 @@ use crate::certificate_time::verify_from;
 /// Defines the methods of a rustls certificate verifier that verify the signature of a handshake.
 ///
 /// `$algorithms` is the verifier's field of type `WebPkiSupportedAlgorithms`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! verify_handshake_signatures {
     ($algorithms:tt) => {

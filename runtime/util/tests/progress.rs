@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::{STALL_TIMEOUT, Supervisor, idle, inherit, monitor, progress, run_blocking, supervise};
+use husk_util::{STALL_TIMEOUT, Supervisor, idle, inherit, monitor, progress, run_blocking, supervise};
 use tokio::sync::Mutex;
 use tokio::time::{advance, sleep};
 

@@ -1,4 +1,4 @@
-//! wasmtime's WASI bindings, compiled once for Husk's engine. This crate has no public API.
+//! wasmtime's WASI bindings, compiled once for Husk's engine.
 //!
 //! The bindings are generic over the data of a store, so they are compiled in the crate that names its type, which takes
 //! over a minute with optimisation. That type is defined here, and holds the engine's state as a trait object.
@@ -9,11 +9,7 @@
 mod guest;
 mod linker;
 
-/// Items for Husk's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::guest::{Guest, Host};
-    pub use crate::linker::add_p2;
-    #[cfg(feature = "p3")]
-    pub use crate::linker::add_p3;
-}
+pub use guest::{Guest, Host};
+pub use linker::add_p2;
+#[cfg(feature = "p3")]
+pub use linker::add_p3;

@@ -27,7 +27,6 @@ pub struct Ledger {
 
 /// The numbers of values in the readings of the meters.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Totals {
     /// Values that have reached the broker.
     pub delivered: usize,

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use husk_prerequisites::{CURL, Prerequisite, find_program};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http_body_util::Full;
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::LOCATION;
 use hyper::service::service_fn;

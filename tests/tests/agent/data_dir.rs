@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use husk_test_support::world::{LOOPBACK_ONLY, World, shell, sleeper};
-use husk_util::internal::data_dir::{Kind, owner_of};
+use husk_util::data_dir::{Kind, owner_of};
 use serde_json::json;
 
 /// Returns whether the permissions let no other user read a file, or any file in a directory.

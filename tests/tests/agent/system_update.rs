@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use husk_images::internal::open_update;
+use husk_images::open_update;
 use husk_test_support::namespace::is_isolated;
 use husk_test_support::peers::Certificates;
 use husk_test_support::ports;
@@ -77,7 +77,7 @@ fn download_trusts_ca_files() {
     certificates.serve(&address);
 
     let url = format!("https://{address}/update.husk");
-    let mut uplink = husk_images::internal::RegistryAccess::default().uplink;
+    let mut uplink = husk_images::RegistryAccess::default().uplink;
     let error = open_update(&url, 0, &uplink).expect_err("an unknown CA");
     assert!(error.to_string().contains("caFiles"), "{error}");
     uplink.roots = ["missing.pem", "ca.pem"].map(|name| directory.path().join(name)).into();

@@ -13,7 +13,7 @@ use husk_test_support::client::{Response, send_request_over};
 use husk_test_support::fixtures;
 use husk_test_support::namespace::is_isolated;
 use husk_test_support::world::{PODS, World};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use husk_test_support::registry::{Image, Registry};
 use husk_test_support::world::{PODS, World, restarts, shell};
-use husk_util::internal::lost_found;
+use husk_util::lost_found;
 use serde_json::{Value, json};
 
 use crate::agent::pulls::{insecure, pod_with_image};

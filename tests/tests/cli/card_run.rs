@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::process::{Child, Command, Stdio};
 
-use husk_card::internal::{CardImage, Files};
+use husk_card::{CardImage, Files};
 use husk_test_support::husk::command;
 use husk_test_support::wait::{until, until_true};
 use serde_json::{Value, json};

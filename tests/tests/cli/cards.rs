@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
-use husk_card::internal::{CardImage, Files, Kit, KitInfo, Loader, parts};
-use husk_slots::internal::{BootGuard, CARD_SIZE, Partitions, read_fat_file};
+use husk_card::{CardImage, Files, Kit, KitInfo, Loader, parts};
+use husk_slots::{BootGuard, CARD_SIZE, Partitions, read_fat_file};
 use husk_update::{Release, Slot};
 
 use crate::cli::bundles::Workspace;
@@ -180,7 +180,7 @@ fn layout_4_opens() {
     for name in ["image.img", "booted-512.img", "booted-4096.img"] {
         let card = File::open(workspace.path(name)).expect("a card");
         assert_eq!(Partitions::read(&card, CARD_SIZE).expect("a table").slot(Slot::B).range, 304 << 20..560 << 20);
-        let (id, _) = husk_slots::internal::DiskId::read(&card, CARD_SIZE).expect("a table");
+        let (id, _) = husk_slots::DiskId::read(&card, CARD_SIZE).expect("a table");
         assert_eq!(id.is_unique(), name != "image.img");
     }
 }

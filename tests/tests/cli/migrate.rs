@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use flate2::read::GzDecoder;
-use husk_images::internal::digest;
+use husk_images::Digest;
 use husk_test_support::husk::{command, root};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -75,7 +75,7 @@ impl Desk {
             let manifest = manifest.replace(husk_engine::ENGINE_VERSION, "48.0.1");
             fs::remove_file(self.path(&blob(&entry["digest"]))).expect("removed");
 
-            entry["digest"] = digest(manifest.as_bytes()).to_string().into();
+            entry["digest"] = Digest::of(manifest.as_bytes()).to_string().into();
             entry["size"] = manifest.len().into();
             fs::write(self.path(&blob(&entry["digest"])), manifest).expect("written");
         }

@@ -61,10 +61,7 @@ fn every_manifest_of_deploy_is_printed() {
 fn internal_subcommands_are_not_suggested() {
     for line in ["pull", "compiler", "updat"] {
         let output = husk(line);
-        assert!(
-            output.code == BAD_INPUT && !output.err.contains("-worker") && !output.err.contains("-as-told"),
-            "{output:?}"
-        );
+        assert!(output.code == BAD_INPUT && !output.err.contains("-worker"), "{output:?}");
     }
 }
 

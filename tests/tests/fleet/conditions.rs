@@ -1,6 +1,6 @@
 //! Failing duties and outdated variables, in `husk fleet status` and `husk fleet rollout`.
 
-use husk_api::internal::json::name;
+use husk_api::json::name;
 use husk_control_plane::{Options, wait_for};
 use serde_json::json;
 

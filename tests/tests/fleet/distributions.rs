@@ -14,7 +14,7 @@ use husk_control_plane::{Authority, ControlPlane, Link, Options, Proxy, wait_for
 use husk_test_support::hosts::CLUSTER;
 use husk_test_support::ports;
 use husk_test_support::world::{World, is_ready};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;

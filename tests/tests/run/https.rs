@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_test_support::husk::{Ended, container, start};
 use husk_test_support::ports;
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 

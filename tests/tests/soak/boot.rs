@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use husk_init::internal::{Repair, RepairHost, e2fsck_options};
+use husk_init::{Repair, RepairHost, e2fsck_options};
 use husk_tests::card::{BLOCK_SIZE, tool};
 
 use crate::soak::clock::Clock;

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::{Arc, Mutex};
 
-use husk_init::internal::MAX_REPAIRS;
+use husk_init::MAX_REPAIRS;
 
 use crate::soak::boot::{Boot, Mounted, can_log};
 use crate::soak::filler;

@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use husk_card::internal as emulated;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -193,12 +192,12 @@ pub(super) struct Machine {
 impl Machine {
     /// Fills in the definition that `husk card run` uses. A machine that it cannot boot has its own `command`.
     fn complete(&mut self, board: &str, is_uefi: bool) -> Result<()> {
-        let Some(shared) = emulated::Machine::for_board(self.model.as_deref().unwrap_or(board)) else {
+        let Some(shared) = husk_card::Machine::for_board(self.model.as_deref().unwrap_or(board)) else {
             ensure!(!self.command.is_empty(), "{board}: husk-card has no such machine; set machine.model or .command");
             return Ok(());
         };
 
-        let arguments = |firmware: &emulated::Firmware| {
+        let arguments = |firmware: &husk_card::Firmware| {
             let is_unpacked = self.firmware.iter().any(|name| name == firmware.package);
             let dir = if is_unpacked { format!("{{{}}}", firmware.package) } else { String::new() };
             Vec::from_iter(firmware.arguments.iter().map(ToString::to_string).chain([dir + firmware.path]))

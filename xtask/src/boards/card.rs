@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use husk_card::internal::DeviceTree;
+use husk_card::DeviceTree;
 
 use super::board::{Board, Card, boards_dir};
 use super::disk;

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use husk_card::internal::Archive;
+use husk_card::Archive;
 
 use crate::debian::{self, Deb, Request};
 use crate::run::output;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use husk_card::internal::Archive;
+use husk_card::Archive;
 use husk_update::RELEASE_FILE;
 
 use super::board::Optimization;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use husk_card::internal::{Archive, Files, Kit, Modules, System, SystemOptions, write_small_system};
+use husk_card::{Archive, Files, Kit, Modules, System, SystemOptions, write_small_system};
 use husk_slots::layout;
 use husk_update::{RELEASE_FILE, Release, Slot, Version};
 

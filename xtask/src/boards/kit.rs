@@ -5,8 +5,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use husk_card::internal::{Archive, Files, Kit, KitInfo, Loader, parts, read_file, read_tree};
-use husk_slots::internal::NEW_DATA;
+use husk_card::{Archive, Files, Kit, KitInfo, Loader, parts, read_file, read_tree};
+use husk_slots::NEW_DATA;
 use husk_update::Release;
 
 use super::kernel::Unpacked;

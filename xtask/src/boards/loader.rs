@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use husk_slots::BootState;
-use husk_slots::internal::STARTER_FILE;
+use husk_slots::{BootState, STARTER_FILE};
 use husk_update::Slot;
 
 use super::board::{Board, Firmware, UBoot, Uefi, boards_dir};

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use husk_card::internal::user_network;
+use husk_card::user_network;
 use serde_json::{Value, json};
 
 use super::husk::Flavour;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
-use husk_card::internal::{DeviceTree, Drivers, Files, KernelOrigin, Loader, OverlayEntry, Overlays, read_file};
+use husk_card::{DeviceTree, Drivers, Files, KernelOrigin, Loader, OverlayEntry, Overlays, read_file};
 use pico_args::Arguments;
 use serde_json::{Value, json};
 

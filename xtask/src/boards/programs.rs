@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use husk_card::internal::Archive;
+use husk_card::Archive;
 
 use super::{Board, packages};
 use crate::debian::{self, Content, Request};

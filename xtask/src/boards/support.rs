@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use husk_card::internal::{Device, DeviceTree, Drivers, Files, Modules, Role, read_file};
+use husk_card::{Device, DeviceTree, Drivers, Files, Modules, Role, read_file};
 use pico_args::Arguments;
 
 use super::kernel::{self, Unpacked};

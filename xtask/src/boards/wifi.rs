@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result};
-use husk_card::internal::Archive;
+use husk_card::Archive;
 use serde::Deserialize;
 
 use super::dynamic::Packages;

@@ -14,18 +14,16 @@
 extern crate alloc;
 
 mod agent;
-mod compat;
 mod engine;
 mod hardware;
 mod heap;
 mod memory;
 
-#[doc(hidden)]
 pub use agent::Tables;
-pub use compat::Device;
-pub use hardware::{Bus, Clock, Console, Flash, FlashError, Hardware, Peripheral, Processor, Watchdog};
-#[doc(hidden)]
-pub use hardware::{Chip, Loader, Mode, NoEntropy, NodeHardware, Overrun, Port, Uplink};
+pub use hardware::{
+    Bus, Chip, Clock, Console, Flash, FlashError, Hardware, Loader, Mode, NoEntropy, NodeHardware, Overrun, Peripheral,
+    Port, Processor, Uplink, Watchdog,
+};
 pub use husk_mcu_wire as wire;
 
 /// Runs the agent for a [`Board`](wire::Board) on the given [`Hardware`] and never returns. All its memory is static,

@@ -73,7 +73,6 @@ pub fn start(hertz: u32, console_interrupt: usize) {
 }
 
 /// Enables an interrupt of the chip.
-#[doc(hidden)]
 pub fn enable_interrupt(number: usize) {
     // SAFETY: critical sections mask all interrupts, so none relies on this one being disabled.
     unsafe { (*NVIC::PTR).iser[number / 32].write(1 << (number % 32)) }
@@ -91,7 +90,6 @@ pub fn received() -> Option<u8> {
 }
 
 /// Sleeps until a byte is buffered or `is_early` returns false. It is called after each interrupt, with interrupts masked.
-#[doc(hidden)]
 pub fn sleep_while(mut is_early: impl FnMut() -> bool) {
     // A masked interrupt still wakes the CPU, so none is missed between the check and the sleep.
     while with(|cs| (is_early() && RECEIVED.borrow_ref(cs).is_empty()).then(cortex_m::asm::wfi)).is_some() {}
@@ -130,7 +128,6 @@ impl Watchdog for Ticks {
 }
 
 /// The [`Ticks`] watchdog, and a hardware watchdog that backs it up in case SysTick stops too.
-#[doc(hidden)]
 pub struct TicksAnd<W>(pub W);
 
 impl<W: Watchdog> Watchdog for TicksAnd<W> {

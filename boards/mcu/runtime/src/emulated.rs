@@ -5,7 +5,8 @@ mod chip;
 
 use core::convert::Infallible;
 use core::ops::Range;
-use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use core::sync::atomic::AtomicBool;
+use core::sync::atomic::Ordering::Relaxed;
 
 use embedded_hal::digital::{self, InputPin, OutputPin, StatefulOutputPin};
 use embedded_hal::i2c::{self, ErrorKind, I2c, NoAcknowledgeSource, Operation};
@@ -14,7 +15,6 @@ use husk_mcu_wire::{Board, SECTOR, node};
 use semihosting::fs::File;
 use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 
-#[doc(hidden)]
 pub use self::chip::SimulatedChip;
 
 /// Calls [`husk_mcu::run!`] with the emulated hardware. Takes the board, the flash address, the console, and a timer
@@ -29,7 +29,8 @@ macro_rules! run_emulated {
         $crate::run_emulated!($board, $flash, $console, $timer, $node, chip)
     }};
     ($board:expr, $flash:expr, $console:expr, $timer:expr, $node:expr, $chip:expr) => {{
-        use husk_mcu::{Hardware, wire::message::Cause};
+        use husk_mcu::Hardware;
+        use husk_mcu::wire::message::Cause;
         use $crate::emulated::FileFlash;
         let mut chip = $chip;
         let hardware = Hardware {
@@ -73,7 +74,6 @@ impl FileFlash {
     }
 
     /// Loads the current contents of a range that [`open`](Self::open) omits: the firmware, which a boot loader changes.
-    #[doc(hidden)]
     pub fn reload(&mut self, range: Range<usize>) -> Result<(), FlashError> {
         self.change(range.start, range.len(), &|_| Ok(()))
     }

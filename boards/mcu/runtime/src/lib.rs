@@ -10,17 +10,13 @@ extern crate alloc;
 #[cfg_attr(target_arch = "arm", path = "cortex_m.rs")]
 #[cfg_attr(target_arch = "riscv32", path = "riscv.rs")]
 pub mod arch;
-#[doc(hidden)]
 pub mod chip;
 pub mod emulated;
 #[cfg(feature = "ethernet")]
-#[doc(hidden)]
 pub mod ethernet;
 mod faults;
-#[doc(hidden)]
 pub mod i2c;
 #[cfg(target_arch = "arm")]
-#[doc(hidden)]
 pub mod serial;
 
 pub use faults::{Core, cause};

@@ -14,7 +14,6 @@ use crate::message::Message;
 
 /// The behaviour of the simulated broker.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Broker {
     /// It acknowledges each message at once.
     Prompt,

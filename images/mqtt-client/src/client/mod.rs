@@ -171,19 +171,16 @@ impl Client {
     }
 
     /// Returns whether the broker has rejected the latest login.
-    #[doc(hidden)]
     pub fn is_rejected(&self) -> bool {
         matches!(self.logged, Some(Error::Refused(code)) if code != ConnectReturnCode::ServiceUnavailable)
     }
 
     /// Returns whether an attempt has failed, and the next one is not due yet.
-    #[doc(hidden)]
     pub fn is_backing_off(&self, now: Duration) -> bool {
         now < self.retry_at
     }
 
     /// Returns the state of the duty to reach the broker.
-    #[doc(hidden)]
     pub fn state(&self) -> State {
         State::Failing(match self.logged {
             // A broker that denies a topic accepts each connection, and closes it at the first message.
@@ -253,7 +250,6 @@ impl Client {
 
     /// Raises events of the pod for a lasting outage and for dropped messages. Call it every few seconds, and with
     /// `Duration::MAX` before an exit. It makes the guest import `wasi:logging`.
-    #[doc(hidden)]
     pub fn report(&mut self, now: Duration) {
         let is_failing = (self.is_failing() || self.is_stuck) && now < Duration::MAX;
         let cause = self.logged.as_ref().unwrap_or(&Error::Timeout);

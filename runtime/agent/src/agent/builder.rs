@@ -5,16 +5,14 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
-use husk_engine::internal::installed_compiler;
-use husk_engine::{Compiler, Peripheral};
+use husk_engine::{Compiler, Peripheral, installed_compiler};
 use husk_images::Puller;
 use husk_images::bundle::trusted_keys;
-use husk_util::internal::lost_found;
-use husk_util::internal::task::spawn_blocking;
+use husk_util::lost_found;
+use husk_util::task::spawn_blocking;
 
 use super::failing_disk::{self, Attempts, ExitPolicy, Unread};
 use super::{Agent, AgentExit};
-use crate::daemon::DaemonSettings;
 use crate::managed::Managed;
 use crate::state::protected_files::protect_keys;
 use crate::{ClusterSettings, Configuration, Daemon, DaemonConfig, DaemonError, InvalidConfiguration};
@@ -31,7 +29,6 @@ pub struct AgentBuilder {
     changes: Vec<Change<Configuration>>,
     peripherals: Vec<Peripheral>,
     /// The settings that only the `husk` binary makes.
-    #[doc(hidden)]
     pub process: ProcessSettings,
 }
 
@@ -51,7 +48,7 @@ pub struct ProcessSettings {
 /// An agent whose files are repaired and read, and which has started no thread yet.
 pub struct Prepared {
     /// The settings with which the agent will start.
-    pub settings: Box<DaemonSettings>,
+    pub settings: Box<DaemonConfig>,
     builder: AgentBuilder,
     file: Configuration,
     managed: Managed,
@@ -86,7 +83,6 @@ impl AgentBuilder {
     }
 
     /// Repairs and reads the files that determine the settings. A confined agent could not reach `lost+found`.
-    #[doc(hidden)]
     pub fn prepare(self) -> Result<Prepared, AgentExit> {
         let attempts = Attempts::new(ExitPolicy(self.process.exit_on_disk_failure));
         let file = loop {
@@ -118,7 +114,7 @@ impl AgentBuilder {
         settings.config_file.clone_from(&self.config_file);
         // The merge with a settings document has lost the file's spelling.
         settings.file.ambiguities = own.ambiguities;
-        husk_node::check_open_files(settings.config.max_pods);
+        husk_node::check_open_files(settings.max_pods);
         Ok(Prepared { settings, builder: self, file, managed, unread, attempts })
     }
 
@@ -162,26 +158,20 @@ impl AgentBuilder {
         file: Configuration,
         data_dir: &Path,
         unread: &mut Unread,
-    ) -> Result<Box<DaemonSettings>, AgentExit> {
+    ) -> Result<Box<DaemonConfig>, AgentExit> {
         let file = self.adjusted(file)?;
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
         let config = self.daemon_config(&file, data_dir);
         unread.check_credentials(&config);
 
         #[cfg(feature = "cluster")]
-        let settings = self.settings_in_cluster(config, file, unread)?;
-        #[cfg(not(feature = "cluster"))]
-        let settings = DaemonSettings::new(config, file);
-        Ok(Box::new(settings))
+        let config = self.with_cluster(config, unread)?;
+        Ok(Box::new(config))
     }
 
     #[cfg(feature = "cluster")]
-    fn settings_in_cluster(
-        &self,
-        mut config: DaemonConfig,
-        file: Configuration,
-        unread: &mut Unread,
-    ) -> Result<DaemonSettings, AgentExit> {
+    fn with_cluster(&self, mut config: DaemonConfig, unread: &mut Unread) -> Result<DaemonConfig, AgentExit> {
+        let file = &config.file;
         let mut cluster = file.cluster();
         cluster.node_ip.extend(file.husk.network.node_ip);
         self.process.cluster.iter().for_each(|change| change(&mut cluster));
@@ -193,10 +183,9 @@ impl AgentBuilder {
         }
         join.node_name.clone_from(&config.node.node_name);
 
-        let mut settings = DaemonSettings::new(config, file);
-        settings.kubelet.network.node_ip = cluster.node_ip.first().copied();
-        settings.cluster = Some(crate::ClusterConfig::new(join, cluster));
-        Ok(settings)
+        config.node.network.node_ip = cluster.node_ip.first().copied();
+        config.cluster = Some(crate::ClusterConfig::new(join, cluster));
+        Ok(config)
     }
 }
 
@@ -206,7 +195,7 @@ impl Prepared {
         let Self { settings, builder, file, managed, unread, attempts } = self;
         let mut stop = pin!(stop);
         let daemon = loop {
-            let delay = match Daemon::start_with_settings(settings.clone()).await {
+            let delay = match Daemon::start(settings.clone()).await {
                 Ok(daemon) => break daemon,
                 Err(error) => attempts.after(end_trial(&managed, error.into()))?,
             };
@@ -231,7 +220,7 @@ impl Prepared {
             }
         });
 
-        let data_dir = settings.config.node.data_dir;
+        let data_dir = settings.node.data_dir;
         Ok(Some(Agent { daemon, builder, data_dir, file, managed, due, exit: None }))
     }
 }
@@ -246,7 +235,7 @@ fn end_trial(managed: &Managed, error: AgentExit) -> AgentExit {
 /// and a renamed node would lose its pods.
 #[cfg(feature = "cluster")]
 fn keep_node_name(node: &mut husk_node::KubeletConfig, join: &husk_cluster::JoinConfig, unread: &mut Unread) {
-    use husk_util::internal::{Durability, FileMode, Replacement};
+    use husk_util::{Durability, FileMode, Replacement};
 
     let kubeconfig = join.kubeconfig.clone().unwrap_or_else(|| node.data_dir.join("cluster/kubeconfig"));
     let record = node.data_dir.join("node-name");

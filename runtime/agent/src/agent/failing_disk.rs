@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use husk_apiserver::Credentials;
 use husk_node::host::clock::uptime;
 use husk_store::OpenError;
-use husk_util::internal::task::spawn_blocking;
-use husk_util::internal::{is_disk_fault, spare};
+use husk_util::task::spawn_blocking;
+use husk_util::{is_disk_fault, spare};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

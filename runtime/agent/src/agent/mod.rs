@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use husk_node::check_open_files;
-use husk_util::internal::task::{BoxFuture, spawn_blocking};
-use husk_util::internal::{Supervisor, spare};
+use husk_util::task::{BoxFuture, spawn_blocking};
+use husk_util::{Supervisor, spare};
 
 pub use self::builder::{AgentBuilder, Prepared, ProcessSettings};
 use crate::backup::apply::is_restore_staged;
@@ -68,7 +68,6 @@ impl Agent {
     }
 
     /// Returns the supervisor of the agent's loops.
-    #[doc(hidden)]
     pub fn supervisor(&self) -> Supervisor {
         self.daemon.supervisor.clone()
     }
@@ -103,7 +102,7 @@ impl Agent {
         }
 
         let config = self.builder.daemon_config(&adjusted, &self.data_dir);
-        self.daemon.reconfigure(config.reconfiguration());
+        self.daemon.reconfigure(&config);
         check_open_files(config.max_pods);
         // Fields that need a restart keep their running value, so that the next reload reports them again.
         self.file.apply_reloadable(&new);

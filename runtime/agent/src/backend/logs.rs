@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use husk_apiserver::{ApiError, LogLine, LogSource, Target};
 use husk_core::io::PodUid;
-use husk_engine::internal::{RawLine, last_raw_lines, next_raw_line, wait_for_first_slice};
+use husk_engine::{RawLine, last_raw_lines, next_raw_line};
 use husk_node::container::log_store::{LogStore, SavedExit, SavedLog};
 use husk_node::container::logs::{Instance, Instances, Logs, Output, State};
-use husk_node::internal::{Tail, cut_note, saved_raw_lines};
+use husk_node::{Tail, cut_note, saved_raw_lines};
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
@@ -92,7 +92,7 @@ async fn from_memory(
     tail: Tail,
 ) -> LogSource {
     if let State::Running(container) = &instance.state {
-        wait_for_first_slice(container, MAX_START_DELAY).await;
+        container.wait_for_first_slice(MAX_START_DELAY).await;
     }
 
     let end = output.instances.borrow().end_of(&instance);
@@ -116,7 +116,7 @@ async fn from_memory(
     let next = lines.last().map_or(instance.first, |line| line.seq + 1);
     let more = (follow && end.is_none()).then(|| {
         let (sender, receiver) = mpsc::channel(FOLLOW_BUFFER_LINES);
-        husk_engine::task::spawn(forward_log(output, instance, next, sender));
+        husk_util::task::spawn(forward_log(output, instance, next, sender));
         receiver
     });
     LogSource { lines: older.iter().chain(&lines).map(log_line).collect(), more }
@@ -141,7 +141,7 @@ async fn from_disk(
     read: impl FnOnce(&LogStore, &PodUid, &str) -> Option<SavedLog> + Send + 'static,
 ) -> Option<SavedLog> {
     let (store, pod, name) = (logs.store()?.clone(), PodUid::from(target.uid()), target.container.to_owned());
-    husk_engine::task::spawn_blocking(move || read(&store, &pod, &name)).await.ok()?
+    husk_util::task::spawn_blocking(move || read(&store, &pod, &name)).await.ok()?
 }
 
 /// Returns the line that follows the log of an earlier instance than the requested one.

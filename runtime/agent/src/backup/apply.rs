@@ -8,9 +8,8 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use husk_core::Instant;
-use husk_store::internal::{abandon_unread, apply_unwritten, unseal};
 use husk_store::{Batch, Options, Store};
-use husk_util::internal::{spare, sync_dir};
+use husk_util::{spare, sync_dir};
 use serde_json::{Value, json};
 
 use super::retry::Retries;
@@ -128,7 +127,7 @@ impl Restore<'_> {
         }
 
         // Objects that become readable later must not mix with the restored ones.
-        if !is_resumed && let Err(error) = abandon_unread(self.store) {
+        if !is_resumed && let Err(error) = self.store.abandon_unread() {
             tracing::warn!(%error, "cannot remove the unreadable files of the previous store");
         }
 
@@ -171,7 +170,7 @@ impl Restore<'_> {
     }
 
     fn read_state(&self, path: &Path) -> io::Result<State> {
-        State::decode(&unseal(self.store, fs::read(path)?)?)
+        State::decode(&self.store.unseal(fs::read(path)?)?)
     }
 
     fn commit(&self, state: State, store: &Store, now: Instant) -> io::Result<()> {
@@ -242,7 +241,7 @@ impl Restore<'_> {
             }
             self.commit(self.read_state(&staged)?, &opened.store, opened.now)?;
         }
-        abandon_unread(&opened.store)?;
+        opened.store.abandon_unread()?;
         fs::remove_file(staged)
     }
 
@@ -266,7 +265,7 @@ fn store_fact(store: &Store, now: Instant, name: &str, value: &str) -> bool {
     let batch = || Batch::new().fact(name, value.into());
     let is_durable = store.commit(now, batch().essential()).is_ok();
     if !is_durable {
-        let _ = apply_unwritten(store, batch());
+        let _ = store.apply_unwritten(batch());
     }
     is_durable
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use husk_apiserver::internal::Claims;
-use husk_store::Store;
-use husk_store::internal::{LOSS_FACT, is_incomplete};
+use husk_apiserver::Claims;
+use husk_store::{LOSS_FACT, Store};
 use tar::EntryType;
 
 use super::state::Capture;
@@ -71,7 +70,7 @@ fn add_state(node: &NodeBackups, writer: &mut Writer<'_>) -> io::Result<usize> {
 /// Returns the contents of a node's store, and records the parts that are unavailable.
 pub(super) fn capture(writer: &mut Writer<'_>, store: &Arc<Store>, node: &str) -> Capture {
     // These checks come first, because the store can become complete at any time.
-    if is_incomplete(store) {
+    if store.is_incomplete() {
         writer.missing.push(format!("objects of node {node}, because a part of its store cannot be read"));
     }
     if let Some(locked) = store.locked_secrets() {

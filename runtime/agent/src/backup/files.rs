@@ -5,8 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use husk_engine::remove_tree;
-use husk_util::internal::parent_dir;
+use husk_util::{parent_dir, remove_tree};
 
 use super::KEPT_DIR;
 

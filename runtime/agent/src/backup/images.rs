@@ -4,9 +4,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use husk_images::Digest;
 use husk_images::bundle::Trust;
-use husk_images::internal::{BlobSource, Export, hash_output};
+use husk_images::{BlobSource, Digest, Export, hash_output};
 use tar::EntryType;
 
 use super::salvage;
@@ -42,7 +41,7 @@ pub(super) fn add(writer: &mut Writer<'_>, required: Option<&Trust>) -> io::Resu
     }
 
     for path in index.pod_files() {
-        match writer.retries.run(|| husk_util::internal::spare::read(&writer.data_dir.join(&path))) {
+        match writer.retries.run(|| husk_util::spare::read(&writer.data_dir.join(&path))) {
             Ok(pods) => writer.add_bytes(&path.to_string_lossy(), &pods)?,
             Err(error) => writer.missing.push(format!("the pods in {path:?}: {error}; import their bundle again")),
         }

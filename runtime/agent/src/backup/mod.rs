@@ -24,10 +24,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use husk_apiserver::ApiError;
-use husk_apiserver::internal::{Backups, Claims, Existing};
-use husk_images::bundle::Trust;
-use husk_images::internal::{is_read_failure, managed_keys_or};
+use husk_apiserver::{ApiError, Backups, Claims, Existing};
+use husk_images::bundle::{Trust, is_read_failure};
+use husk_images::managed_keys_or;
 use husk_store::Store;
 use serde_json::{Value, json};
 use tokio::sync::Notify;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 
 /// The delays between the attempts at one operation.
 const DELAYS: [Duration; 4] =

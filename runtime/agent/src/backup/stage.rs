@@ -5,9 +5,7 @@ use std::io::{self, Read, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
-use husk_apiserver::ApiError;
-use husk_apiserver::internal::Existing;
-use husk_store::internal::{contents, is_incomplete, seal};
+use husk_apiserver::{ApiError, Existing};
 use husk_store::{Object, Store};
 use serde_json::Value;
 
@@ -65,7 +63,7 @@ fn rejection(error: io::Error) -> ApiError {
 
 /// Returns the reason why a restore needs confirmation, if the node has workloads or data of its own.
 pub(super) fn conflict(store: &Store) -> Option<String> {
-    if is_incomplete(store) {
+    if store.is_incomplete() {
         return Some("the node has objects that it cannot read at present; use --force to give them up".into());
     }
 
@@ -78,7 +76,7 @@ pub(super) fn conflict(store: &Store) -> Option<String> {
         "secrets" | "persistentvolumeclaims" | "persistentvolumes" | "replicationcontrollers" => true,
         other => matches!(other.split_once('.'), Some((_, "apps" | "batch"))),
     };
-    let object = contents(store).objects.into_iter().find(|object| is_own(object))?;
+    let object = store.contents().objects.into_iter().find(|object| is_own(object))?;
     Some(format!("the node has objects of its own, such as {}; use --force to replace all of them", object.key))
 }
 
@@ -149,7 +147,7 @@ fn prepare(node: &NodeBackups, id: &str, mut contents: Contents) -> io::Result<S
     // A restore that an error has held up gives way to this one.
     apply::remove_staged(data_dir);
     fs::rename(dir, data_dir.join(STAGED_DIR))?;
-    husk_util::internal::sync_dir(data_dir).inspect_err(|_| apply::remove_staged(data_dir))?;
+    husk_util::sync_dir(data_dir).inspect_err(|_| apply::remove_staged(data_dir))?;
     Ok(Staged { warnings, missing })
 }
 
@@ -180,7 +178,7 @@ fn stage_state(mut state: State, store: &Store, dir: &Path, data_dir: &Path) -> 
     for (name, bytes) in &all {
         let file = split_board_path(name).map_or(&**name, |(_, file)| file);
         if file == STATE {
-            files::create(&dir.join(&**name))?.write_all(&seal(store, bytes.to_vec())?)?;
+            files::create(&dir.join(&**name))?.write_all(&store.seal(bytes.to_vec())?)?;
             continue;
         }
 
@@ -192,13 +190,13 @@ fn stage_state(mut state: State, store: &Store, dir: &Path, data_dir: &Path) -> 
             }
         }
 
-        files::create_dir(husk_util::internal::parent_dir(&dir.join(&**name)))?;
+        files::create_dir(husk_util::parent_dir(&dir.join(&**name)))?;
         state.attachments.push((name.clone(), bytes.clone()));
     }
 
     let encoded = state.encode()?;
     drop(state);
-    files::create(&dir.join(STATE))?.write_all(&seal(store, encoded)?)
+    files::create(&dir.join(STATE))?.write_all(&store.seal(encoded)?)
 }
 
 /// Checks that the unpacked files can be renamed into the data directory.

@@ -6,8 +6,7 @@ use std::sync::{Arc, Weak};
 
 use husk_apiserver::{NODES, PODS};
 use husk_core::record::PodRecord;
-use husk_store::internal::{Contents, ReadFailure, contents};
-use husk_store::{Batch, Expect, Object, ObjectKey, Store};
+use husk_store::{Batch, Contents, Expect, Object, ObjectKey, ReadFailure, Store};
 use serde_json::Value;
 
 use super::retry::Retries;
@@ -27,7 +26,7 @@ pub(super) struct Capture {
 impl Capture {
     /// Records the objects whose bodies cannot be read as missing, and leaves them out.
     pub(super) fn new(writer: &mut Writer<'_>, store: &Arc<Store>, node: &str) -> Self {
-        let mut contents = contents(store);
+        let mut contents = store.contents();
         contents.facts.retain(|(name, _)| !name.starts_with("journal."));
         contents.objects.retain(|object| {
             let Err(error) = load(store, object, &mut writer.retries) else { return true };
@@ -107,7 +106,7 @@ impl State {
 
     /// Returns the batch that replaces the contents of a store by these.
     pub(super) fn into_batch(self, store: &Store) -> Batch {
-        let current = contents(store);
+        let current = store.contents();
         let key = |saved: &SavedObject| ObjectKey::new(&saved.resource, &saved.namespace, &saved.name);
         let kept: HashSet<ObjectKey> = self.objects.iter().map(key).collect();
         let surplus = current.objects.iter().filter(|object| !kept.contains(&object.key));

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use husk_util::internal::spare;
+use husk_util::spare;
 use tar::{Builder, EntryType, Header};
 
 use super::retry::Retries;

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use husk_node::Kubelet;
 use husk_node::pod::directory::remove;
 use tokio::sync::watch;
-
-use crate::node::LocalNode;
 
 /// Returns whether a pod directory is named like the uids that an API server assigns.
 pub(super) fn may_be_of_cluster(dir: &Path) -> bool {
@@ -18,7 +17,7 @@ pub(super) fn may_be_of_cluster(dir: &Path) -> bool {
 pub(super) async fn remove_unclaimed(
     mut dirs: Vec<PathBuf>,
     mut first_list: watch::Receiver<Option<BTreeSet<String>>>,
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
 ) {
     let listed = first_list.wait_for(Option::is_some).await.ok().and_then(|uids| uids.clone());
     if let Some(mut uids) = listed.filter(|_| !dirs.is_empty())
@@ -26,7 +25,7 @@ pub(super) async fn remove_unclaimed(
     {
         uids.extend(running.iter().map(|pod| pod.uid.to_string()));
         dirs.retain(|dir| !uids.contains(uid_of(dir)));
-        husk_engine::task::detach(move || dirs.iter().for_each(|dir| remove(dir)));
+        husk_util::task::detach(move || dirs.iter().for_each(|dir| remove(dir)));
     }
     std::future::pending().await
 }

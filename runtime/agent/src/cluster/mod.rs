@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use husk_api::Gates;
 use husk_api::replica::is_replica;
-use husk_apiserver::Api;
-use husk_apiserver::internal::preparation::Preparer;
-use husk_apiserver::internal::set_restarter;
-use husk_cluster::internal::{follow_authorities, node_annotations, set_preparer};
+use husk_apiserver::preparation::Preparer;
+use husk_apiserver::{Api, set_restarter};
 use husk_cluster::{
-    CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, serve_kubelet_api,
+    CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, follow_authorities,
+    node_annotations, serve_kubelet_api, set_preparer,
 };
-use husk_util::internal::{Uplink, supervise};
+use husk_node::Kubelet;
+use husk_util::{Uplink, supervise};
 use tokio::sync::watch;
 
 use self::report::Reporter;
@@ -27,14 +27,12 @@ use crate::ClusterSettings;
 use crate::inspector::ClusterState;
 use crate::managed::Managed;
 use crate::managed::state::Access;
-use crate::node::LocalNode;
 use crate::pod_object::is_mirror_pod;
 use crate::restart::Restarts;
 use crate::tasks::{Tasks, named};
 
 /// How the agent takes part in a cluster. It may join one, or leave it, while it runs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ClusterConfig {
     /// The location of the node's credentials.
     pub join: JoinConfig,
@@ -45,7 +43,7 @@ pub struct ClusterConfig {
 /// The parts of the agent that run the cluster's pods.
 #[derive(Clone, Copy)]
 pub(crate) struct Member<'a> {
-    pub(crate) node: &'a Arc<LocalNode>,
+    pub(crate) node: &'a Arc<Kubelet>,
     pub(crate) gates: Gates,
     pub(crate) preparer: &'a Preparer,
 }

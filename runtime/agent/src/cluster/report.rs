@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use husk_api::replica::DEVICE;
 use husk_apiserver::Objects;
-use husk_cluster::internal::describe_authorities;
-use husk_cluster::{Backoff, Client, Error, Patch, encode};
-use husk_util::internal::idle;
+use husk_cluster::{Backoff, Client, Error, Patch, describe_authorities, encode};
+use husk_util::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

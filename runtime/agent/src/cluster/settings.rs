@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT, SETTINGS_KEY, SETTINGS_NAMESPACE};
-use husk_apiserver::internal::Restart;
-use husk_apiserver::{Objects, SECRETS};
+use husk_apiserver::{Objects, Restart, SECRETS};
 use husk_cluster::{Backoff, Client, KubeletEndpoint, Membership, Server, encode};
-use husk_engine::task::spawn_blocking;
-use husk_images::bundle::Trust;
-use husk_images::internal::{Document, managed_keys_or};
-use husk_util::internal::{AddressBook, idle};
+use husk_images::bundle::{Document, Trust};
+use husk_images::managed_keys_or;
+use husk_node::Kubelet;
+use husk_util::task::spawn_blocking;
+use husk_util::{AddressBook, idle};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -24,7 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::managed::boot::Boot;
 use crate::managed::state::{Access, Applied, State};
 use crate::managed::{MAX_STATE_BYTES, Managed};
-use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::restart::Restarts;
 use crate::settings_request::settings_fields;
@@ -55,7 +54,7 @@ impl Keys {
 pub(super) struct SettingsSync {
     pub(super) managed: Managed,
     pub(super) keys: Keys,
-    pub(super) node: Arc<LocalNode>,
+    pub(super) node: Arc<Kubelet>,
     pub(super) objects: Objects,
     pub(super) client: Client,
     /// The addresses at which the node's clients dial the API server.

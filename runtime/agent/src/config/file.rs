@@ -45,7 +45,7 @@ pub(crate) fn parse_file<T>(
     let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
     let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
 
-    let bytes = husk_util::internal::read_file_limited(path, MAX_FILE_BYTES).map_err(unreadable)?;
+    let bytes = husk_util::read_file_limited(path, MAX_FILE_BYTES).map_err(unreadable)?;
     let text = husk_api::decode_text(&bytes).map_err(|error| wrong(format!("the file {error}")))?;
     parse(&text).map_err(|error| wrong(error.to_string()))
 }

@@ -25,7 +25,7 @@ const FIELDS: &str = "\
     volumePluginDir volumeStatsAggPeriod";
 
 /// The kubelet's fields that take effect only in a cluster, separated by spaces.
-pub(crate) const CLUSTER_FIELDS: &str = "\
+const CLUSTER_FIELDS: &str = "\
     address authentication nodeLeaseDurationSeconds nodeStatusReportFrequency port providerID registerWithTaints \
     rotateCertificates serverTLSBootstrap tlsCertFile tlsPrivateKeyFile";
 
@@ -75,11 +75,10 @@ fn remove_keys(map: Option<&mut Value>, prefix: &str, is_ignored: fn(&str) -> bo
 
 impl Configuration {
     /// Returns whether a key is a top-level field of this configuration or of the kubelet's, or a misspelling of one.
-    #[doc(hidden)]
     pub fn resembles_field(key: &str) -> bool {
         let own = serde_json::to_value(Self::default()).unwrap_or_default();
         let own = own.as_object().into_iter().flat_map(|fields| fields.keys().map(String::as_str));
-        husk_api::internal::nearest(key, own.chain(FIELDS.split(' ')).chain(CLUSTER_FIELDS.split(' '))).is_some()
+        husk_api::nearest(key, own.chain(FIELDS.split(' ')).chain(CLUSTER_FIELDS.split(' '))).is_some()
     }
 
     /// Unsets durations of `0s`, which kubeadm writes for unset fields and the kubelet replaces with their defaults.

@@ -31,7 +31,6 @@ impl Configuration {
     }
 
     /// Returns `containerLogMaxSize` in bytes.
-    #[doc(hidden)]
     pub fn log_bytes(&self) -> u64 {
         // Validated when the configuration was parsed.
         self.log().unwrap_or_default().max_bytes as u64

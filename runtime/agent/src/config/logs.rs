@@ -70,7 +70,7 @@ mod tests {
     use crate::Configuration;
 
     fn parse(text: &str) -> LogPolicy {
-        Configuration::from_yaml(text).expect(text).daemon_options().logs
+        Configuration::from_yaml(text).expect(text).husk.logs.policy().expect("valid")
     }
 
     #[test]

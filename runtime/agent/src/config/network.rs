@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use husk_engine::net::{Egress, Proxies};
-use husk_images::internal::RegistryAccess;
+use husk_images::RegistryAccess;
 use husk_node::net::NetworkConfig;
-use husk_util::internal::{OwnProxy, Uplink};
+use husk_util::{OwnProxy, Uplink};
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +66,6 @@ impl Configuration {
     }
 
     /// Returns the settings of the node's own outgoing connections.
-    #[doc(hidden)]
     pub fn uplink(&self) -> Uplink {
         let settings = &self.husk.network;
         let https = settings.https_proxy.clone().unwrap_or_default();
@@ -78,7 +77,6 @@ impl Configuration {
     }
 
     /// Returns the uplink, the mirrors and the client certificates of pulls.
-    #[doc(hidden)]
     pub fn registry_access(&self) -> RegistryAccess {
         RegistryAccess {
             mirrors: self.husk.registry_mirrors.clone(),

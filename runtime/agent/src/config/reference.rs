@@ -333,7 +333,11 @@ mod tests {
             assert_eq!(explicit.images(), default.images(), "{yaml}");
             assert_eq!(explicit.registries(), default.registries(), "{yaml}");
             assert_eq!(explicit.network(), default.network(), "{yaml}");
-            assert_eq!(explicit.daemon_options().logs, default.daemon_options().logs, "{yaml}");
+            assert_eq!(
+                explicit.husk.logs.policy().expect("valid"),
+                default.husk.logs.policy().expect("valid"),
+                "{yaml}"
+            );
             assert_eq!(explicit.fuel_counter(), default.fuel_counter(), "{yaml}");
             checked += 1;
         }

@@ -205,7 +205,7 @@ fn invalid_network_settings_name_their_field() {
 #[test]
 fn fuel_counter_defaults_to_husk() {
     for (text, counter) in [("{}", FuelCounter::Husk), ("husk: {fuelCounter: Wasmtime}", FuelCounter::Wasmtime)] {
-        assert_eq!(Configuration::from_yaml(text).expect(text).daemon_options().fuel_counter, counter);
+        assert_eq!(Configuration::from_yaml(text).expect(text).fuel_counter(), counter);
     }
 
     let error = Configuration::from_yaml("husk: {fuelCounter: None}").expect_err("unknown").to_string();

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use husk_api::internal::{node_marks, trial, view};
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Objects, PODS, StorageError};
+use husk_api::{node_marks, trial, view};
+use husk_apiserver::{Key, Object, Objects, PODS, StorageError};
 use husk_controllers::{Plan, Task, Write};
 use jiff::Timestamp;
 use serde_json::{Value, json};

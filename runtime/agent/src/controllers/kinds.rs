@@ -2,8 +2,7 @@
 
 use std::sync::LazyLock;
 
-use husk_apiserver::internal::is_alias;
-use husk_apiserver::{Objects, PODS, RESOURCES, Resource};
+use husk_apiserver::{Objects, PODS, RESOURCES, Resource, is_alias};
 use husk_controllers::{Kind, ServedKind};
 
 /// The resources that can be watched, with their `apiVersion`. As upstream, events have no owners and own nothing.

@@ -3,9 +3,8 @@
 //! Those releases stored `ownerReferences` without acting on them, so an object that was saved from a cluster may name
 //! an owner that never existed here.
 
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Objects, StorageError};
+use husk_api::view;
+use husk_apiserver::{Key, Object, Objects, StorageError};
 use husk_controllers::ServedKind;
 use serde_json::{Value, json};
 

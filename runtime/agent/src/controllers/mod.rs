@@ -14,11 +14,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use husk_apiserver::internal::{Controller, Next, Object, Update, Watches, run_controller};
-use husk_apiserver::{Registry, Resource, Shared, StorageError};
+use husk_apiserver::{
+    Controller, Next, Object, Registry, Resource, Shared, StorageError, Update, Watches, run_controller,
+};
 use husk_controllers::{Event, Failure, Manager, Now, Plan, Target, Task, Write};
 use husk_store::{ObjectKey, Store};
-use husk_util::internal::progress;
+use husk_util::progress;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
@@ -193,7 +194,7 @@ impl Workloads {
     fn check_deletion(&self, write: &Write) -> Result<(), Failure> {
         if let Write::Delete { target, .. } = write
             && matches!(target.kind.name, "ConfigMap" | "PersistentVolume" | "PersistentVolumeClaim" | "Secret")
-            && husk_store::internal::is_incomplete(&self.store)
+            && self.store.is_incomplete()
         {
             let message = "a part of the node's state is unreadable; see the Node's condition StateLost".into();
             return Err(Failure { is_conflict: false, message });

@@ -7,12 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::Registry;
-use husk_apiserver::internal::Object;
+use husk_apiserver::{Object, Registry};
 use husk_controllers::{Failure, Plan, Task, Write};
-use husk_node::internal::{JOB_NAME_LABEL, WriteSource};
+use husk_node::{JOB_NAME_LABEL, WriteSource};
 use husk_store::Store;
-use husk_util::internal::{Backoff, run_blocking};
+use husk_util::{Backoff, run_blocking};
 use tokio::time::Instant;
 
 use crate::state::wear::{JOINS_PASS, Wear};

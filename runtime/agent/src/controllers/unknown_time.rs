@@ -1,6 +1,6 @@
 //! Delays the work that a wrong clock would spoil while a board waits for its time.
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_controllers::{Plan, Target};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;

@@ -1,10 +1,8 @@
 //! Performs the writes of a plan, and records its events.
 
-use husk_api::RawObject;
-use husk_api::internal::{node_marks, trial, view};
-use husk_apiserver::internal::Object;
+use husk_api::{RawObject, node_marks, trial, view};
 use husk_apiserver::{
-    ApiError, DeleteOptions, FieldValidation, ObjectRef, Preconditions, Registry, Resource, WriteOptions,
+    ApiError, DeleteOptions, FieldValidation, Object, ObjectRef, Preconditions, Registry, Resource, WriteOptions,
 };
 use husk_controllers::{Event, Failure, Kind, Propagation, Target, Write, merge_patch};
 use husk_core::event::EventKind;

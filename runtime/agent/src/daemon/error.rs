@@ -19,7 +19,7 @@ pub enum DaemonError {
     },
     /// YAML changes a value of the configuration.
     #[error("configuration: {0}")]
-    Ambiguous(husk_api::internal::Ambiguity),
+    Ambiguous(husk_api::Ambiguity),
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] OpenError),

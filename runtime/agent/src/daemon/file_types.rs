@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use husk_util::internal::data_dir::{ENTRIES, Kind};
+use husk_util::data_dir::{ENTRIES, Kind};
 
 /// Renames the entries of the wrong type, also those of microcontrollers. Deletes nothing, and leaves symlinks alone.
 pub(super) fn repair(data_dir: &Path) {
@@ -55,7 +55,8 @@ fn set_aside(path: &Path, found: &Metadata) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use husk_util::internal::spare::{self, Removal};
+    use husk_util::spare;
+    use husk_util::spare::Removal;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_store::Store;
-use husk_util::internal::{idle, next_tick};
+use husk_util::{idle, next_tick};
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -27,8 +27,8 @@ pub(super) async fn trim_periodically(store: Arc<Store>) {
             if checks_left == 0 {
                 store.shorten_history();
             }
-            husk_images::internal::forget_decoded_index();
-            let _ = husk_engine::task::spawn_blocking(husk_engine::trim_heap).await;
+            husk_images::forget_decoded_index();
+            let _ = husk_util::task::spawn_blocking(husk_util::trim_heap).await;
             trimmed_pages = resident_pages();
         }
     }

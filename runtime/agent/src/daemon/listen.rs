@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
 use husk_apiserver::{Api, Authority, Listener, Objects, SERVICES, serve_connections};
-use husk_engine::internal::Shortage;
 use husk_node::net::NetworkConfig;
-use husk_util::internal::{is_disk_fault, spare};
+use husk_util::{Shortage, is_disk_fault, spare};
 
 use super::DaemonError;
 use crate::DaemonConfig;

@@ -1,6 +1,5 @@
 //! The running agent: its start, reconfiguration and shutdown.
 
-mod config;
 mod error;
 mod events;
 mod file_types;
@@ -20,17 +19,15 @@ use std::time::Duration;
 use husk_apiserver::Api;
 use husk_core::Input;
 use husk_core::node::MAX_SUSPEND_DURATION;
-use husk_node::NodeUpdate;
 use husk_node::host::clock::Clock;
+use husk_node::{Kubelet, KubeletConfig, NodeUpdate};
 use husk_store::Store;
-use husk_util::internal::Supervisor;
+use husk_util::Supervisor;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
-use crate::Reconfiguration;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
-use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::restart::Restarts;
 use crate::sources::bundles::inbox::RescanHandle;
@@ -38,9 +35,8 @@ use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
 use crate::tasks::Tasks;
 
-pub use self::config::DaemonOptions;
 pub use self::error::DaemonError;
-pub use self::settings::DaemonSettings;
+pub use self::settings::DaemonConfig;
 pub use self::start::open_objects;
 
 /// Time that a shutdown waits beyond the pods' grace period.
@@ -48,7 +44,7 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// A running agent. Dropping it is equivalent to a crash: all pods resume at the next start.
 pub struct Daemon {
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     api: Api,
     static_pods: Option<StaticPods>,
     inbox: Option<RescanHandle>,
@@ -71,7 +67,7 @@ pub struct Daemon {
 
 impl Daemon {
     /// Returns the node.
-    pub fn node(&self) -> &Arc<LocalNode> {
+    pub fn node(&self) -> &Arc<Kubelet> {
         &self.node
     }
 
@@ -81,13 +77,11 @@ impl Daemon {
     }
 
     /// Returns the TCP address on which the API is served without authentication.
-    #[doc(hidden)]
     pub fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 
     /// Returns the TCP address on which the API is served with TLS.
-    #[doc(hidden)]
     pub fn secure_address(&self) -> Option<SocketAddr> {
         self.secure_address
     }
@@ -108,11 +102,13 @@ impl Daemon {
     }
 
     /// Applies a new configuration. Running pods are not affected.
-    pub fn reconfigure(&mut self, new: Reconfiguration) {
-        self.node.images().set(new.images, new.images_config);
+    pub fn reconfigure(&mut self, new: &DaemonConfig) {
+        let KubeletConfig { images, images_config, limits, .. } = &new.node;
+        self.node.images().set(images.clone(), images_config.clone());
         self.node.collect_images();
-        self.node.machine().reserve(new.reserved, new.evictions.clone());
-        self.node.set_evictions(new.evictions);
+        self.node.machine().reserve(limits.reserved.clone(), limits.evictions.clone());
+        self.node.set_evictions(limits.evictions.clone());
+
         self.grace = grace(new.shutdown_grace, new.shutdown_grace_critical);
         // This also signals that the other settings have changed.
         self.max_pods.send_replace(new.max_pods);
@@ -170,9 +166,9 @@ impl Daemon {
         let close = move || match Arc::try_unwrap(store) {
             Ok(store) => store.close(clock.now()),
             // A reader still holds the store. An earlier version may start next, so its file must be current.
-            Err(store) => husk_store::internal::set_follow(&store, husk_store::internal::Follow::EveryCommit),
+            Err(store) => store.set_follow(husk_store::Follow::EveryCommit),
         };
-        let closed = husk_engine::task::spawn_blocking(close).await;
+        let closed = husk_util::task::spawn_blocking(close).await;
         if let Err(error) = closed.map_err(|error| DaemonError::Lost(error.to_string()))? {
             tracing::warn!(%error, "cannot close the store cleanly");
         }

@@ -4,12 +4,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use husk_api::internal::Ambiguity;
 use husk_core::record::Interruption;
 use husk_node::KubeletConfig;
-use husk_store::internal::{LOSS_FACT, UNREADABLE_FACT, is_incomplete};
-use husk_store::{Batch, Opened, Options, Scope, Store};
-use husk_util::internal::lost_found;
+use husk_store::{Batch, LOSS_FACT, Opened, Options, Scope, Store, UNREADABLE_FACT};
+use husk_util::lost_found;
 use tokio::sync::watch;
 
 use super::DaemonError;
@@ -38,7 +36,7 @@ pub(super) async fn open_store(
     }
     let data_dir = config.data_dir.clone();
     let name = config.node_name.clone();
-    let opening = husk_engine::task::spawn_blocking(move || {
+    let opening = husk_util::task::spawn_blocking(move || {
         open(&data_dir, &files, &on_change).inspect(|opened| renamed_node::follow(&opened.store, opened.now, &name))
     });
     let opened = opening.await.map_err(|error| DaemonError::Lost(error.to_string()))??;
@@ -65,11 +63,8 @@ pub(super) async fn open_store(
 }
 
 /// Allows the mistakes in the manifests and the settings that the node has run with. Fails if the settings have another.
-pub(super) fn accept_inputs(
-    opened: &Opened,
-    config: &mut DaemonConfig,
-    settings: &[Ambiguity],
-) -> Result<(), DaemonError> {
+pub(super) fn accept_inputs(opened: &Opened, config: &mut DaemonConfig) -> Result<(), DaemonError> {
+    let settings = &config.file.ambiguities;
     let manifests = config.static_pods.as_ref().and_then(|source| source.folder.as_deref());
     let record = accepted::load_or_create(opened, manifests, settings);
     if let Some(new) = settings.iter().find(|ambiguity| !record.contains(&ambiguity.fingerprint)) {
@@ -93,7 +88,7 @@ fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>)
 
     // This is a wrong path or the mount point of an absent disk, whose state an empty store must not replace later.
     let is_empty = std::fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_none());
-    if is_empty && husk_util::internal::refuses_writes(data_dir) {
+    if is_empty && husk_util::refuses_writes(data_dir) {
         return Err(DaemonError::Data { path: data_dir.to_owned(), error: rustix::io::Errno::ROFS.into() });
     }
 
@@ -106,7 +101,7 @@ fn open(data_dir: &Path, files: &ProtectedFiles, on_change: &watch::Sender<u64>)
     };
 
     let mut opened = repair_and_open()?;
-    let is_explained = is_incomplete(&opened.store) || opened.store.fact(LOSS_FACT).is_some();
+    let is_explained = opened.store.is_incomplete() || opened.store.fact(LOSS_FACT).is_some();
     if was_used && opened.interruption.is_none() && !is_explained && !has_node(&opened.store) {
         let description = format!(
             "{}: the node has had state, but its files are missing; a file system check may have moved them to lost+found",

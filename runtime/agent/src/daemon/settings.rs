@@ -1,61 +1,59 @@
-//! Resolves a [`Configuration`] into the settings of the daemon, its kubelet and its engine.
+//! Resolves a [`Configuration`] into the configurations of the daemon and its kubelet.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::Gates;
 use husk_images::ImageTable;
 use husk_images::bundle::trusted_keys;
-use husk_node::internal::KubeletSettings;
-use husk_node::{KubeletConfig, MemoryReferences};
+use husk_node::KubeletConfig;
 
 use crate::managed::Managed;
-use crate::{BundlesConfig, Configuration, DaemonConfig, StaticPodsConfig, default_socket};
+use crate::{BundlesConfig, Configuration, StaticPodsConfig, default_socket};
 
 /// Default of `shutdownGracePeriodCriticalPods` when `shutdownGracePeriod` is set.
 const SHUTDOWN_GRACE_CRITICAL: Duration = Duration::from_secs(10);
 /// Default of `maxPods`.
 const MAX_PODS: u32 = 1_000;
 
-/// All settings of a daemon. Unlike [`DaemonConfig`], this type can gain fields.
+/// The configuration of a daemon. [`Configuration::daemon_config`] creates one.
 #[derive(Clone)]
-pub struct DaemonSettings {
+pub struct DaemonConfig {
     /// The source of the settings that have no field of their own.
     pub file: Configuration,
-    /// The paths, addresses and limits.
-    pub config: DaemonConfig,
-    /// The settings of the kubelet and its engine.
-    pub kubelet: KubeletSettings,
-    pub(crate) writes_per_day: Option<u64>,
+    /// The node's configuration. Its references are resolved from the API's objects.
+    pub node: KubeletConfig,
+    /// The Unix socket of the API.
+    pub socket: PathBuf,
+    /// An additional loopback address for the API.
+    pub listen: Option<SocketAddr>,
+    /// The address for TLS with token authentication, and the directory with the credentials.
+    pub secure_listen: Option<(SocketAddr, PathBuf)>,
+    /// The source of static pods.
+    pub static_pods: Option<StaticPodsConfig>,
+    /// The source of bundles of pods and images.
+    pub bundles: Option<BundlesConfig>,
+    /// `shutdownGracePeriod`: the time within which a shutdown terminates all pods. With zero, their containers stop
+    /// gracefully and the pods resume at the next start.
+    pub shutdown_grace: Duration,
+    /// `shutdownGracePeriodCriticalPods`: the part of the grace period that is reserved for critical pods.
+    pub shutdown_grace_critical: Duration,
+    /// `maxPods`: the maximum number of pods.
+    pub max_pods: u32,
+    /// Enabled feature gates.
+    pub gates: Gates,
     /// The path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
     /// The settings from signed documents, if the daemon's owner applies them at each start.
     #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
     pub(crate) managed: Option<Managed>,
-    /// The cluster that the agent has joined or may join later.
+    /// The cluster that the agent has joined or may join later. The start does not wait for it.
     #[cfg(feature = "cluster")]
     pub cluster: Option<crate::ClusterConfig>,
 }
 
-impl DaemonSettings {
-    /// Completes `config` with the other settings in `file`.
-    pub(crate) fn new(config: DaemonConfig, file: Configuration) -> Self {
-        let mut kubelet = file.kubelet_settings(config.node.clone());
-        kubelet.trusted_keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone());
-        kubelet.host_paths.manifests = config.static_pods.as_ref().and_then(|source| source.folder.clone());
-
-        Self {
-            writes_per_day: file.writes_per_day().unwrap_or_default(),
-            file,
-            config,
-            kubelet,
-            config_file: None,
-            managed: None,
-            #[cfg(feature = "cluster")]
-            cluster: None,
-        }
-    }
-
+impl DaemonConfig {
     /// Logs the settings of the file that this daemon cannot apply.
     pub(super) fn warn_about_ignored(&self) {
         let husk = &self.file.husk;
@@ -80,7 +78,7 @@ impl DaemonSettings {
                 "husk.cluster is ignored: this agent was built or started without the means to join a cluster"
             );
         }
-        if self.kubelet.engine.config.compiler.is_none()
+        if self.node.images_config.compiler.is_none()
             && (husk.compile_memory.is_some() || husk.compile_timeout.is_some())
         {
             tracing::warn!("husk.compileMemory and husk.compileTimeout are ignored: husk-compiler is not installed");
@@ -89,36 +87,25 @@ impl DaemonSettings {
 }
 
 impl Configuration {
-    /// Completes `config` with the other settings of the kubelet and the engine.
-    #[doc(hidden)]
-    pub fn kubelet_settings(&self, config: KubeletConfig) -> KubeletSettings {
-        let mut settings = KubeletSettings::from(config);
-        settings.engine.fuel_counter = self.fuel_counter();
-        settings.network = self.network();
-        // Validated when the configuration was parsed.
-        settings.logs = self.husk.logs.policy().unwrap_or_default();
-        settings.access = self.registry_access();
-        settings.host_paths.allowed = self.allowed_host_paths();
-        settings
-    }
-
     /// Returns the configuration of a kubelet with this data directory.
-    #[doc(hidden)]
     pub fn kubelet_config(&self, data_dir: &Path) -> KubeletConfig {
         KubeletConfig {
-            data_dir: data_dir.to_owned(),
             cache_dir: Some(self.husk.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
             images: ImageTable::new(self.husk.images.clone()),
             images_config: self.images(),
             devices: self.husk.devices.peripherals(),
-            references: Arc::new(MemoryReferences::default()),
-            node_name: self.husk.node_name.clone().unwrap_or_else(default_node_name),
             limits: self.limits(),
+            fuel_counter: self.fuel_counter(),
+            network: self.network(),
+            // Validated when the configuration was parsed.
+            logs: self.husk.logs.policy().unwrap_or_default(),
+            access: self.registry_access(),
+            ..KubeletConfig::new(data_dir.to_owned(), &self.husk.node_name.clone().unwrap_or_else(default_node_name))
         }
     }
 
     /// Returns the configuration of a daemon with this data directory.
-    pub(crate) fn daemon_config(&self, data_dir: &Path) -> DaemonConfig {
+    pub fn daemon_config(&self, data_dir: &Path) -> DaemonConfig {
         let husk = &self.husk;
         let static_pods = self.static_pod_path.clone().map(|dir| {
             let mut source = StaticPodsConfig::new(dir);
@@ -133,8 +120,14 @@ impl Configuration {
         let bundles = husk.bundles_path.clone().unwrap_or_else(|| data_dir.join("bundles"));
         let credentials = husk.credentials_path.clone().unwrap_or_else(|| data_dir.join("credentials"));
 
+        let mut node = self.kubelet_config(data_dir);
+        node.trusted_keys = Some(keys.clone());
+        node.host_paths.allowed = self.allowed_host_paths();
+        node.host_paths.manifests = static_pods.as_ref().and_then(|source| source.folder.clone());
+
         DaemonConfig {
-            node: self.kubelet_config(data_dir),
+            file: self.clone(),
+            node,
             socket: husk.socket.clone().unwrap_or_else(default_socket),
             listen: husk.listen,
             secure_listen: husk.secure_listen.map(|address| (address, credentials)),
@@ -144,6 +137,10 @@ impl Configuration {
             shutdown_grace_critical: critical.min(grace),
             max_pods: self.max_pods.unwrap_or(MAX_PODS),
             gates: self.gates().0,
+            config_file: None,
+            managed: None,
+            #[cfg(feature = "cluster")]
+            cluster: None,
         }
     }
 }

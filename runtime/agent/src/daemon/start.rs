@@ -12,23 +12,22 @@ use husk_apiserver::{Api, Listener, Memory, Objects, Registry, ServiceConfig, co
 use husk_core::record::Interruption;
 use husk_images::bundle::pods_dir;
 use husk_node::host::clock::Clock;
-use husk_node::internal::{WriteBudget, cache_limits};
 use husk_node::pod::directory::remove;
-use husk_node::{Kubelet, RestoredState, volumes};
+use husk_node::{Kubelet, RestoredState, WriteBudget, cache_limits, volumes};
 use husk_store::{Opened, Store};
-use husk_util::internal::{Backoff, Supervisor, monitor};
+use husk_util::{Backoff, Supervisor, monitor};
 use tokio::sync::watch;
 
 use self::delivery::{bind_shipments, start_bundles, start_uploads};
 use super::listen::listen;
 use super::open::{STATE_FILE, open_store};
-use super::{Daemon, DaemonError, DaemonOptions, DaemonSettings, grace};
+use super::{Daemon, DaemonError, grace};
 use crate::DaemonConfig;
+use crate::backend::Containers;
 use crate::backup::NodeBackups;
 use crate::backup::boards::BoardStores;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
-use crate::node::LocalNode;
 use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
@@ -76,42 +75,31 @@ struct State {
 
 impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
-    pub async fn start(config: DaemonConfig) -> Result<Self, DaemonError> {
-        Self::start_with_options(config, DaemonOptions::default()).await
-    }
-
-    /// Like [`start`](Self::start), with the given options.
-    pub async fn start_with_options(config: DaemonConfig, options: DaemonOptions) -> Result<Self, DaemonError> {
-        Self::start_with_settings(Box::new(options.into_settings(config))).await
-    }
-
-    pub(crate) async fn start_with_settings(settings: Box<DaemonSettings>) -> Result<Self, DaemonError> {
+    pub async fn start(config: Box<DaemonConfig>) -> Result<Self, DaemonError> {
         let supervisor = Supervisor::default();
-        supervisor.scope(Box::pin(Self::start_supervised(*settings, supervisor.clone()))).await
+        supervisor.scope(Box::pin(Self::start_supervised(*config, supervisor.clone()))).await
     }
 
     #[cfg_attr(not(feature = "cluster"), expect(unused_mut))]
-    async fn start_supervised(settings: DaemonSettings, supervisor: Supervisor) -> Result<Self, DaemonError> {
-        settings.warn_about_ignored();
-        husk_engine::internal::start_launcher();
+    async fn start_supervised(config: DaemonConfig, supervisor: Supervisor) -> Result<Self, DaemonError> {
+        config.warn_about_ignored();
+        husk_engine::start_launcher();
 
         let (on_change, version) = watch::channel(0);
-        let opened = open_store(&settings.config.node, ProtectedFiles::new(&settings.config), on_change).await?;
-        let (settings, opened) = settings.with_host_paths(opened).await?;
+        let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
+        let (mut config, opened) = config.with_host_paths(opened).await?;
 
-        let mut config = settings.config;
-        let mut kubelet = settings.kubelet;
-        let network = &mut kubelet.network;
-        kubelet.exemptions = Arc::new(crate::state::exemptions::load(&opened.store));
-        super::open::accept_inputs(&opened, &mut config, &settings.file.ambiguities)?;
+        config.node.exemptions = Arc::new(crate::state::exemptions::load(&opened.store));
+        super::open::accept_inputs(&opened, &mut config)?;
         let mut events = super::events::for_start(&opened, &config.node.node_name, &boot().id);
-        let budget = wear::budget(settings.writes_per_day, kubelet.logs.writes_per_day);
+        let budget = wear::budget(config.file.writes_per_day().unwrap_or_default(), config.node.logs.writes_per_day);
         let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
 
         let retention = bind_shipments(&config, &state).await;
 
         // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
         let mut listeners = listen(&config).await?;
+        let network = &mut config.node.network;
         (network.unauthenticated_api, network.secure_api) = (listeners.unauthenticated, listeners.secure);
         let services =
             ServiceConfig { range: network.service_range, secure_port: listeners.secure.map(|at| at.port()) };
@@ -120,10 +108,10 @@ impl Daemon {
         state.references.set_authority(authority.clone(), &config.node.node_name);
         image_access::adopt_images(&config.node.data_dir, &state).await;
 
-        kubelet.references = state.references.clone();
+        config.node.references = state.references.clone();
         let retained = retention.clone();
-        kubelet.needed_modules = Some(Arc::new(move || retained.needed_modules()));
-        let node = Arc::new(LocalNode::from(Kubelet::start_with_settings(kubelet.clone(), Some(restored))?));
+        config.node.needed_modules = Some(Arc::new(move || retained.needed_modules()));
+        let node = Arc::new(Kubelet::start(config.node.clone(), Some(restored))?);
         // Pods can start before the first scan for bundles, which clears the flag.
         node.images().importing_flag().store(config.bundles.is_some(), Ordering::Release);
         state.objects = with_resource_metrics(state.objects, &node);
@@ -132,7 +120,7 @@ impl Daemon {
         if cfg!(feature = "controllers") {
             api.registry().expect_garbage_collector();
         }
-        let backlog = husk_node::internal::backlog(&node);
+        let backlog = node.backlog();
         api.registry().refuse_work_with(Box::new(move |object| backlog.refusal(object)));
 
         let max_pods = watch::Sender::new(config.max_pods);
@@ -147,7 +135,7 @@ impl Daemon {
         let pod_sync = start_pod_sync(&config, &state, &node, &node_status, &mut recovery).await;
         #[cfg(feature = "microcontrollers")]
         let image_pause =
-            (!settings.file.husk.microcontrollers.nodes.is_empty()).then(|| node.images().pause_collection());
+            (!config.file.husk.microcontrollers.nodes.is_empty()).then(|| node.images().pause_collection());
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
@@ -205,8 +193,8 @@ impl Daemon {
         });
         tasks.spawn(named("the Services", service_events));
         #[cfg(feature = "pull")]
-        if let Ok(Some(settings)) = settings.file.husk.otlp.settings() {
-            let uplink = kubelet.access.uplink.clone();
+        if let Ok(Some(settings)) = config.file.husk.otlp.settings() {
+            let uplink = config.node.access.uplink.clone();
             let export =
                 crate::otlp::run(settings, uplink, api.clone(), node.clone(), config.node.data_dir.join("otlp"));
             tasks.spawn(named("the OTLP export", export));
@@ -220,21 +208,21 @@ impl Daemon {
             node: node.clone(),
             data_dir: config.node.data_dir.clone(),
             gates: config.gates,
-            uplink: kubelet.access.uplink.clone(),
+            uplink: config.node.access.uplink.clone(),
             stores: board_stores,
             image_pause,
             cluster: None,
         };
         #[cfg(feature = "cluster")]
-        if let Some(cluster) = settings.cluster {
-            let cluster = cluster.with_uplink(kubelet.access.uplink);
+        if let Some(cluster) = config.cluster.take() {
+            let cluster = cluster.with_uplink(config.node.access.uplink.clone());
             let keys = crate::cluster::settings::Keys {
-                own: kubelet.trusted_keys.unwrap_or_default(),
+                own: config.node.trusted_keys.clone().unwrap_or_default(),
                 data_dir: config.node.data_dir.clone(),
             };
             let administered = crate::cluster::Administered {
                 keys,
-                managed: settings.managed,
+                managed: config.managed.take(),
                 restarts: restarts.clone(),
                 is_listening: listeners.secure.is_some(),
             };
@@ -248,7 +236,7 @@ impl Daemon {
         }
 
         #[cfg(feature = "microcontrollers")]
-        gateway.start(settings.file.husk.microcontrollers, &mut cluster_tasks);
+        gateway.start(config.file.husk.microcontrollers.clone(), &mut cluster_tasks);
 
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         crate::state::labels::finish_start(&config.node.data_dir);
@@ -368,7 +356,7 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
-            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(cache_limits().events)))
+            .with("events", Arc::new(husk_apiserver::Memory::evicting(cache_limits().events)))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone(), wear));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));
@@ -380,7 +368,7 @@ impl State {
 fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardStores, tasks: &mut Tasks) {
     let name = &config.node.node_name;
     let backups = Arc::new(NodeBackups::new(&state.store, config, boards.clone()));
-    husk_apiserver::internal::set_backups(api, backups.clone());
+    husk_apiserver::set_backups(api, backups.clone());
     tasks.spawn(named("the wait for a restore", backups.restart_requested()));
 
     let verifying = upkeep::run(ProtectedFiles::new(config), state.store.clone(), state.objects.clone(), name.clone());
@@ -391,7 +379,7 @@ fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardS
 }
 
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
-fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
+fn with_resource_metrics(objects: Objects, node: &Kubelet) -> Objects {
     let source = NodeMetrics { measures: node.measures().clone(), node_name: node.node_name().to_owned() };
     with_metrics(objects, Box::new(source))
 }
@@ -404,21 +392,21 @@ async fn create_kubernetes_service(objects: &Objects, services: &ServiceConfig) 
     }
 }
 
-fn new_api(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>, services: ServiceConfig) -> Api {
+fn new_api(config: &DaemonConfig, state: &State, node: &Arc<Kubelet>, services: ServiceConfig) -> Api {
     let info = husk_apiserver::NodeInfo {
         node_name: node.node_name().to_owned(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         gates: config.gates,
     };
     let checks = state.health.checks(node, &state.store, state.clock);
-    Api::new(state.objects.clone(), Arc::new(node.containers()), info).with_services(services).with_checks(checks)
+    Api::new(state.objects.clone(), Arc::new(Containers::new(node)), info).with_services(services).with_checks(checks)
 }
 
 /// Applies the pods that were created again, and writes every pod's status so that no client sees a pod without one.
 async fn start_pod_sync(
     config: &DaemonConfig,
     state: &State,
-    node: &Arc<LocalNode>,
+    node: &Arc<Kubelet>,
     node_status: &NodeStatusUpdater,
     recovery: &mut RecoveredPods,
 ) -> PodSync {
@@ -474,7 +462,7 @@ async fn try_create_namespaces(registry: &Registry) -> bool {
 fn start_static_pods(
     config: &DaemonConfig,
     registry: &Registry,
-    node: &Arc<LocalNode>,
+    node: &Arc<Kubelet>,
     recovery: RecoveredPods,
     substitutes: Substitutes,
     (offers, sender, snapshots): (Offers, Publisher, Subscriber),

@@ -9,14 +9,14 @@ use async_trait::async_trait;
 use husk_apiserver::Inspector;
 use husk_core::eviction::{Observation, Signal};
 use husk_engine::Peripheral;
-use husk_engine::task::spawn_blocking;
-use husk_images::internal::{Release, SavedStatus};
+use husk_images::bundle::{Release, SavedStatus};
 use husk_node::host::clock::{self, Clock};
 use husk_node::host::{machine, storage, time, uplink};
 use husk_node::stats::usage::{PERIOD, PodResourceUsage, UsageSampler};
 use husk_node::stats::usage_history::{UsageHistory, UsagePoint};
 use husk_node::{Kubelet, Peripherals};
 use husk_store::Store;
+use husk_util::task::spawn_blocking;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
@@ -119,7 +119,7 @@ impl Inspector for NodeInspector {
         let config_file = self.config_file.get().cloned();
         let mut files =
             spawn_blocking(move || files::diagnostic_files(config_file.as_deref())).await.unwrap_or_default();
-        files.insert("agent.log".into(), husk_util::internal::recent_log::text());
+        files.insert("agent.log".into(), husk_util::recent_log::text());
         files.extend(
             self.store.upgrade().map(|store| ("changed-secrets.json".into(), changed_secrets::to_json(&store))),
         );

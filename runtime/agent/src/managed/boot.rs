@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-use husk_images::internal::digest;
+use husk_images::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
@@ -27,7 +27,7 @@ pub struct Boot {
 impl Boot {
     /// Returns the record of a boot in this state, and the settings that override the board's `own` ones.
     pub(super) fn plan(state: &State, own: &[u8]) -> (Self, Option<String>) {
-        let own_board = digest(own).hex();
+        let own_board = Digest::of(own).hex();
         let board = state.active().board(&own_board).map(str::to_owned);
         let version = state.active().document.version;
         (Self { own_board, version, board: board.as_deref().map(digest_of), error: None }, board)
@@ -59,12 +59,12 @@ impl Boot {
 }
 
 fn digest_of(text: &str) -> String {
-    digest(text.as_bytes()).hex()
+    Digest::of(text.as_bytes()).hex()
 }
 
 #[cfg(test)]
 mod tests {
-    use husk_images::internal::Document;
+    use husk_images::bundle::Document;
 
     use super::super::state::Applied;
     use super::*;

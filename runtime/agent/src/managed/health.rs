@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_api::internal::json::{items, text};
+use husk_api::json::{items, text};
 use husk_update::{Baseline, Checks, Observation};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

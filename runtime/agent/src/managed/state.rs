@@ -1,9 +1,8 @@
 //! The state machine of the managed settings. It does no I/O and reads no clock.
 
-use husk_core::internal::Starts;
+use husk_core::trial::Starts;
 use husk_images::Digest;
-use husk_images::bundle::Trust;
-use husk_images::internal::Document;
+use husk_images::bundle::{Document, Trust};
 use serde::{Deserialize, Serialize};
 
 use super::health::Expected;

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use husk_api::k8s::Taint;
 use husk_apiserver::Api;
-use husk_apiserver::internal::preparation::Preparer;
-use husk_cluster::internal::{follow_authorities, follow_gateway, set_preparer};
-use husk_cluster::{CertificateManager, JoinConfig, Membership, Replicator, serve_kubelet_api};
+use husk_apiserver::preparation::Preparer;
+use husk_cluster::{
+    CertificateManager, JoinConfig, Membership, Replicator, follow_authorities, follow_gateway, serve_kubelet_api,
+    set_preparer,
+};
 use husk_mcu_node::Handle;
 use tokio::sync::watch;
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use husk_api::system_update::{BOARD_LABEL, URL, VERSION_LABEL};
 use husk_apiserver::{NODES, Objects, StorageError};
-use husk_core::internal::{Health, Trial, Verdict};
-use husk_engine::task::spawn_blocking;
+use husk_core::trial::{Health, Trial, Verdict};
 use husk_mcu_node::{Firmware, Handle};
 use husk_mcu_wire::bundle::Bundle;
 use husk_mcu_wire::node::{FIRMWARE, FirmwareAreas, Refusal};
 use husk_update::{Install, Phase, Slot, Status, Version};
-use husk_util::internal::{Backoff, Durability, FileMode, Replacement, Uplink};
+use husk_util::task::spawn_blocking;
+use husk_util::{Backoff, Durability, FileMode, Replacement, Uplink};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -314,13 +314,13 @@ fn read_record(path: &Path) -> Result<Record, String> {
 
 fn identify(install: &Install) -> String {
     let Install { url, allow_downgrade, stage_only } = install;
-    husk_images::internal::digest(format!("{url:?} {allow_downgrade} {stage_only}").as_bytes()).hex()
+    husk_images::Digest::of(format!("{url:?} {allow_downgrade} {stage_only}").as_bytes()).hex()
 }
 
 /// Returns the file, of which one byte beyond `limit` is read.
 fn download(url: &str, limit: usize, uplink: &Uplink) -> io::Result<Vec<u8>> {
     let mut file = Vec::new();
-    husk_images::internal::open_update(url, 0, uplink)?.take(limit as u64 + 1).read_to_end(&mut file)?;
+    husk_images::open_update(url, 0, uplink)?.take(limit as u64 + 1).read_to_end(&mut file)?;
     Ok(file)
 }
 

@@ -4,12 +4,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::json::items;
+use husk_api::json::items;
 use husk_apiserver::{Objects, PODS, StorageError};
 use husk_core::io::PodUid;
-use husk_engine::task::spawn_blocking;
 use husk_images::Images;
 use husk_mcu_node::messages::meta;
+use husk_util::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// Minimum interval between two passes, and the delay after a failure.

@@ -1,8 +1,8 @@
 //! Sends batches to the receiver, and queues those that it does not take.
 
-use husk_engine::task::spawn_blocking;
-use husk_images::internal::{Poster, Reply};
-use husk_util::internal::Uplink;
+use husk_images::{Poster, Reply};
+use husk_util::Uplink;
+use husk_util::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::outcome::{Outcome, PartialSuccess, Step};

@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use husk_apiserver::internal::{Exposition, Sample};
-use husk_util::internal::SmallMap;
+use husk_apiserver::{Exposition, Sample};
+use husk_util::SmallMap;
 use serde_json::{Value, json};
 
 use super::logs::{Line, Origin};

@@ -3,13 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_apiserver::internal::{Object, static_pod_uid};
-use husk_apiserver::{Objects, PODS, StorageError};
-use husk_engine::Log;
-use husk_engine::internal::{RawLine, next_raw_line};
+use husk_apiserver::{Object, Objects, PODS, StorageError, static_pod_uid};
+use husk_engine::{Log, RawLine, next_raw_line};
+use husk_node::BUFFER_INTERVAL;
 use husk_node::container::logs::Logs;
-use husk_node::internal::BUFFER_INTERVAL;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 

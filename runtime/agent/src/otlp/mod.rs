@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use husk_apiserver::internal::{Exposition, Sample, scrape_pods};
-use husk_apiserver::{Api, PODS};
-use husk_engine::task::spawn_blocking;
-use husk_util::internal::Uplink;
+use husk_apiserver::{Api, Exposition, PODS, Sample, scrape_pods};
+use husk_node::Kubelet;
+use husk_util::Uplink;
+use husk_util::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use self::delivery::Delivery;
@@ -25,7 +25,6 @@ use self::logs::LogBuffer;
 use self::queue::{Batch, Queue, Signal};
 use self::spool::Spool;
 use crate::config::otlp::OtlpSettings;
-use crate::node::LocalNode;
 
 /// The node's own metrics that are exported. The others would multiply the traffic.
 const NODE_METRICS: [&str; 5] = [
@@ -44,7 +43,7 @@ struct Exporter {
 }
 
 /// Exports until the future is dropped.
-pub(crate) async fn run(settings: OtlpSettings, uplink: Uplink, api: Api, node: Arc<LocalNode>, dir: PathBuf) {
+pub(crate) async fn run(settings: OtlpSettings, uplink: Uplink, api: Api, node: Arc<Kubelet>, dir: PathBuf) {
     let limit = settings.queue_size;
     let Ok(queue) = spawn_blocking(move || Queue::open(dir, limit)).await else { return };
     let has_logs = settings.has_logs;
@@ -62,7 +61,7 @@ pub(crate) async fn run(settings: OtlpSettings, uplink: Uplink, api: Api, node: 
 }
 
 impl Exporter {
-    async fn export(&mut self, api: &Api, node: &LocalNode) {
+    async fn export(&mut self, api: &Api, node: &Kubelet) {
         let mut next = Instant::now() + self.settings.interval;
         loop {
             let is_due = tokio::select! {
@@ -102,7 +101,7 @@ impl Exporter {
         }
     }
 
-    async fn metrics(&self, api: &Api, node: &LocalNode) -> Exposition {
+    async fn metrics(&self, api: &Api, node: &Kubelet) -> Exposition {
         let pods = api.objects().list(&PODS.scope(None)).await.unwrap_or_default().items;
         let mut all = scrape_pods(api, pods).await;
 

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use husk_engine::task::spawn_blocking;
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+use husk_util::task::spawn_blocking;
+use husk_util::{Durability, FileMode, Replacement, parent_dir};
 
 use super::outcome::Rejections;
 
@@ -145,7 +145,7 @@ impl Queue {
             match spawn_blocking(read).await.ok()? {
                 Ok(Some(body)) => return Some(Batch { signal: entry.signal, body }),
                 // The node may be out of descriptors.
-                Err(error) if husk_util::internal::Shortage::from_error(&error).is_some() => return None,
+                Err(error) if husk_util::Shortage::from_error(&error).is_some() => return None,
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     self.entries[index].is_unreadable = true;
                     continue;

@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use husk_engine::Stream;
-use husk_engine::internal::RawLine;
-use husk_node::internal::has_spare_memory;
+use husk_engine::{RawLine, Stream};
+use husk_node::has_spare_memory;
 use serde::{Deserialize, Serialize};
 
 use super::logs::{Line, Origin};
@@ -63,7 +62,7 @@ impl Spool {
 
     /// Makes these lines the only ones. After an error, the file is empty, so that it still shows a crash.
     pub(super) fn replace(&self, lines: &[Line]) -> io::Result<()> {
-        fs::create_dir_all(husk_util::internal::parent_dir(&self.0))?;
+        fs::create_dir_all(husk_util::parent_dir(&self.0))?;
 
         let new = self.0.with_extension("new");
         let replaced = self.encode(lines).and_then(|bytes| fs::write(&new, bytes));

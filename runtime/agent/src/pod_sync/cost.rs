@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use husk_api::internal::object::canonical_status;
+use husk_api::object::canonical_status;
 use husk_api::{WallClockEpoch, parse_json};
-use husk_apiserver::internal::Object;
-use husk_apiserver::{NodeInfo, ObjectRef, Objects, PODS, Registry, WriteOptions};
+use husk_apiserver::{NodeInfo, Object, ObjectRef, Objects, PODS, Registry, WriteOptions};
 use husk_core::Instant;
 use husk_core::status::{ContainerStatus, Phase, PodStatus};
 use husk_node::host::clock::Clock;

@@ -1,8 +1,7 @@
 //! Lists the pods without decoding them.
 
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Objects, PODS, StorageError};
+use husk_apiserver::{Object, Objects, PODS, StorageError};
 use husk_core::io::PodUid;
 
 use super::KnownPod;

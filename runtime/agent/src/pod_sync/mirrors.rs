@@ -1,6 +1,6 @@
 //! Mirror pods: the API objects that show static pods (META-12).
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_apiserver::{Key, STATIC_POD_UID, StorageError};
 use husk_core::io::PodUid;
 

@@ -1,12 +1,13 @@
 //! The writes that follow from a pod's placement: its binding, the conditions of its groups, and the event about an
 //! unknown runtime handler.
 
-use husk_api::internal::json::items;
-use husk_api::internal::view;
+use husk_api::json::items;
 use husk_api::replica::is_replica;
 use husk_api::scheduling::handler_warning;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{COMPOSITE_POD_GROUPS, Involved, Key, POD_GROUPS, RESOURCES, RUNTIME_CLASSES, StorageError};
+use husk_api::view;
+use husk_apiserver::{
+    COMPOSITE_POD_GROUPS, Involved, Key, Object, POD_GROUPS, RESOURCES, RUNTIME_CLASSES, StorageError,
+};
 use husk_core::event::EventKind;
 use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
 use jiff::Timestamp;

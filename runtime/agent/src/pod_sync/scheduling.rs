@@ -3,21 +3,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use husk_api::internal::view;
 use husk_api::scheduling::core_group;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{BUDGETS, COMPOSITE_POD_GROUPS, Change, Objects, POD_GROUPS, Resource, StorageError, Watch};
+use husk_api::view;
+use husk_apiserver::{
+    BUDGETS, COMPOSITE_POD_GROUPS, Change, Object, Objects, POD_GROUPS, Resource, StorageError, Watch,
+};
 use husk_core::Input;
 use husk_core::disruption::BudgetAllowance;
 use husk_core::group::{Group, GroupName};
-use husk_util::internal::{RestartableLoop, idle};
+use husk_node::Kubelet;
+use husk_util::{RestartableLoop, idle};
 
 use super::RETRY_DELAY;
-use crate::node::LocalNode;
 
 /// The controller that keeps the node's copy of the groups and budgets up to date.
 pub(crate) struct SchedulingSync {
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     objects: Objects,
     /// The groups that the node has.
     groups: BTreeSet<GroupName>,
@@ -25,7 +26,7 @@ pub(crate) struct SchedulingSync {
 
 impl SchedulingSync {
     /// Creates the controller and sends the stored objects, which the node needs before it evaluates restored pods.
-    pub(crate) async fn start(node: Arc<LocalNode>, objects: Objects) -> Self {
+    pub(crate) async fn start(node: Arc<Kubelet>, objects: Objects) -> Self {
         let mut sync = Self { node, objects, groups: BTreeSet::new() };
         if let Err(error) = sync.send_all().await {
             tracing::warn!(%error, "cannot read the pod groups and disruption budgets yet");
@@ -54,8 +55,8 @@ impl SchedulingSync {
         self.send_all().await?;
         loop {
             tokio::select! {
-                change = idle(groups.next()) => self.handle_group_change(&*change?),
-                change = composites.next() => self.handle_group_change(&*change?),
+                change = idle(groups.next_update()) => self.handle_group_change(&change?.into_change()?),
+                change = composites.next_update() => self.handle_group_change(&change?.into_change()?),
                 change = budgets.next_key() => {
                     change?;
                     self.send_budgets().await?;
@@ -110,7 +111,7 @@ fn allowance(budget: &Object) -> Option<BudgetAllowance> {
     let selector = Some(budget.spec().view::<view::PodDisruptionBudgetSpec>().selector()).filter(|it| it.is_set())?;
     Some(BudgetAllowance {
         namespace: budget.namespace().to_owned(),
-        selector: husk_api::internal::selector(selector).ok()?,
+        selector: husk_api::selector(selector).ok()?,
         disruptions_allowed: budget
             .status()
             .view::<view::PodDisruptionBudgetStatus>()

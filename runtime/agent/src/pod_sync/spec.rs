@@ -2,8 +2,7 @@
 
 use std::collections::HashSet;
 
-use husk_apiserver::StorageError;
-use husk_apiserver::internal::{Object, Update};
+use husk_apiserver::{Object, StorageError, Update};
 use husk_core::Input;
 use husk_core::io::PodUid;
 

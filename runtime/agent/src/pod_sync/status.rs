@@ -1,11 +1,9 @@
 //! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
 
 use futures_util::future::join_all;
-use husk_api::Gate;
-use husk_api::internal::view;
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{EventTimes, StorageError};
+use husk_api::{Gate, view};
+use husk_apiserver::{EventTimes, Object, StorageError};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use husk_node::container::logs::Logs;

@@ -5,19 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::bundle::{MANIFEST_ANNOTATION, describe};
-use husk_api::internal::{node_marks, trial, view};
+use husk_api::bundle::{MANIFEST_ANNOTATION, describe};
 use husk_api::k8s::Pod;
+use husk_api::{node_marks, trial, view};
 use husk_apiserver::{Key, NODES, Registry, StorageError};
 use husk_core::resources::pod_requests;
 use husk_core::spec::ResourceList;
+use husk_node::Kubelet;
 use husk_release::Cause;
 use serde_json::{Value, json};
 
 use super::data::{self, Definitions, Need, Use};
 use super::edition::Edition;
 use super::item::{Body, Item, template_of};
-use crate::node::LocalNode;
 use crate::sources::objects::reconcile::refusal;
 use crate::trials::{Preparation, Preparer, Stage};
 
@@ -46,7 +46,7 @@ pub(super) struct Candidate<'a> {
     /// The latest items of all other sources.
     pub(super) others: &'a [Arc<Item>],
     pub(super) registry: &'a Registry,
-    pub(super) node: &'a LocalNode,
+    pub(super) node: &'a Kubelet,
     pub(super) preparer: &'a Preparer,
 }
 

@@ -32,7 +32,7 @@ pub(super) fn keep(previous: &mut Edition, current: &Edition, users: &[Arc<Item>
         }
 
         let object = object.with_json(&json);
-        let values = data::values(husk_api::internal::view::Json::new(&json));
+        let values = data::values(husk_api::view::Json::new(&json));
         *old = Arc::new(Item {
             id: object.digest.clone(),
             body: Body::Object(Arc::new(object)),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use husk_api::internal::view;
 use husk_api::manifest::content_digest;
+use husk_api::view;
 use husk_apiserver::Key;
 use serde::{Deserialize, Serialize};
 

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::view;
 use husk_api::manifest::template_path;
-use husk_apiserver::Registry;
-use husk_apiserver::internal::Object;
+use husk_api::view;
+use husk_apiserver::{Object, Registry};
 
 use crate::sources::objects::FileObject;
 use crate::sources::objects::reconcile::dry_run;

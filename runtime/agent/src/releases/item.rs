@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::bundle::{DATA_ANNOTATION, IMAGES_ANNOTATION, describe};
-use husk_api::internal::{trial, view};
+use husk_api::bundle::{DATA_ANNOTATION, IMAGES_ANNOTATION, describe};
 use husk_api::manifest::{content_digest, template_path};
+use husk_api::{trial, view};
 use husk_apiserver::{Key, PODS};
 use husk_release::Terms;
 use serde_json::Value;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use husk_api::internal::bundle::IMAGES_ANNOTATION;
-use husk_api::internal::view;
+use husk_api::bundle::IMAGES_ANNOTATION;
 use husk_api::schedule::{Schedule, time_zone};
-use husk_apiserver::internal::Object;
+use husk_api::view;
+use husk_apiserver::Object;
 use husk_release::{Exits, Finding, State, Task};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;

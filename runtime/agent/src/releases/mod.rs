@@ -33,15 +33,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use husk_api::internal::trial::RECORDS;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{PODS, Registry, StorageError};
-use husk_images::internal::SavedStatus;
+use husk_api::trial::RECORDS;
+use husk_apiserver::{Object, PODS, Registry, StorageError};
+use husk_images::bundle::SavedStatus;
 use husk_node::host::clock::Clock;
-use husk_node::internal::Finding;
-use husk_store::internal::is_incomplete;
+use husk_node::{Finding, Kubelet};
 use husk_store::{Scope, Store};
-use husk_util::internal::{RestartableLoop, idle, run_blocking};
+use husk_util::{RestartableLoop, idle, run_blocking};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -51,7 +49,6 @@ use self::publish::Published;
 use self::sources::Sources;
 use self::survey::keeps_outdated_variables;
 use crate::health::Health;
-use crate::node::LocalNode;
 use crate::sources::contents::{Choice, Chooser, Shipped};
 use crate::sources::objects::Applied;
 use crate::sources::rehearsals::Rehearsal;
@@ -70,7 +67,7 @@ pub(crate) struct Services {
     pub(crate) registry: Registry,
     pub(crate) store: Arc<Store>,
     pub(crate) clock: Clock,
-    pub(crate) node: Arc<LocalNode>,
+    pub(crate) node: Arc<Kubelet>,
     pub(crate) preparer: Preparer,
     pub(crate) chooser: Chooser,
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
@@ -244,7 +241,7 @@ impl Releases {
 
         // The records that cannot be read at present must not be replaced.
         let store = self.services.store.clone();
-        if is_incomplete(&store) {
+        if store.is_incomplete() {
             return false;
         }
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::trial;
+use husk_api::trial;
 use husk_apiserver::StorageError;
-use husk_images::internal::Order;
+use husk_images::Order;
 use husk_release::{Side, Verdict};
-use husk_util::internal::progress;
+use husk_util::progress;
 
 use super::check::Candidate;
 use super::item::{Item, TrialAnnotation};
@@ -125,8 +125,7 @@ impl Releases {
         let node_name = &self.sources.node_name;
         let own = BTreeSet::from_iter(source.chosen.iter().map(|item| &item.subject));
         let is_own = |pod: &&_| {
-            trials::subject_of(husk_apiserver::internal::Object::meta(pod), node_name)
-                .is_some_and(|it| own.contains(&it))
+            trials::subject_of(husk_apiserver::Object::meta(pod), node_name).is_some_and(|it| own.contains(&it))
         };
         for pod in pods.iter().filter(|_| !source.running().has_own_trials).filter(is_own) {
             trials::show(registry.objects(), pod, source.report_for(pod)).await?;
@@ -135,7 +134,7 @@ impl Releases {
     }
 
     /// Saves what the return to the previous release would destroy.
-    fn leave_current(&mut self, file: &str, pods: &[husk_apiserver::internal::Object]) {
+    fn leave_current(&mut self, file: &str, pods: &[husk_apiserver::Object]) {
         let users = self.sources.running_beside(file);
         let Some(source) = self.sources.all.get_mut(file) else { return };
         source.keep_credentials(&users);

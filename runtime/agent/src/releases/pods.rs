@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{self, CONDITION, REVERTED};
-use husk_apiserver::internal::Object;
+use husk_api::trial;
+use husk_api::trial::{CONDITION, REVERTED};
+use husk_apiserver::Object;
 use husk_release::{Cause, Finding, STEP_TIME, State, Task};
 
 use crate::trials::{Activity, Observation};
@@ -30,7 +31,7 @@ pub(super) struct Subject<'a> {
     pub(super) name: &'a str,
     /// Whether its own trial decides which version it runs.
     pub(super) has_own_trial: bool,
-    pub(super) of_kubelet: &'a [husk_node::internal::Finding],
+    pub(super) of_kubelet: &'a [husk_node::Finding],
     pub(super) work: &'a mut Work,
 }
 

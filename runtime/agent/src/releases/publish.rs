@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use husk_api::internal::bundle::{BUNDLE_PREFIX, name_of_file};
-use husk_images::internal::{Outcome, Release, ReleaseState, SavedStatus};
-use husk_util::internal::run_blocking;
+use husk_api::bundle::{BUNDLE_PREFIX, name_of_file};
+use husk_images::bundle::{Outcome, Release, ReleaseState, SavedStatus};
+use husk_util::run_blocking;
 
 use super::status::{Status, announce_bundle, announce_file};
 use super::{POLL_INTERVAL, Releases};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_api::internal::bundle::{RELEASE_CONTENTS, RELEASES};
+use husk_api::bundle::{RELEASE_CONTENTS, RELEASES};
 use husk_api::manifest::content_digest;
 use husk_api::static_pod::{StaticPod, problem};
 use husk_apiserver::Key;
@@ -76,7 +76,7 @@ fn read<T: DeserializeOwned>(store: &Store, resource: &str, name: &str) -> Optio
 }
 
 fn put(batch: Batch, resource: &str, name: &str, spec: &impl Serialize) -> Batch {
-    let body = husk_api::internal::object::encode(&json!({"metadata": {"name": name, "uid": name}, "spec": spec}));
+    let body = husk_api::object::encode(&json!({"metadata": {"name": name, "uid": name}, "spec": spec}));
     batch.put(ObjectKey::new(resource, "", name), name, body, Expect::Any)
 }
 

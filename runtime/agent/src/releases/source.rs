@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_images::internal::{Order, Request};
+use husk_images::{Order, Request};
 use husk_release::{Cause, Record, Side, Trial};
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::bundle::{BUNDLE_PREFIX, CARD, name_of_file};
-use husk_images::internal::{Order, Release};
+use husk_api::bundle::{BUNDLE_PREFIX, CARD, name_of_file};
+use husk_images::Order;
+use husk_images::bundle::Release;
 
 use super::data::{DataVersions, Definitions};
 use super::edition::Edition;

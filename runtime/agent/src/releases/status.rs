@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{self, Report};
-use husk_apiserver::internal::Object;
-use husk_images::internal::{Cause, Order, Release, ReleaseState, describe_verdict};
+use husk_api::trial;
+use husk_api::trial::Report;
+use husk_apiserver::Object;
+use husk_images::Order;
+use husk_images::bundle::{Cause, Release, ReleaseState, describe_verdict};
 use husk_release::{Side, Verdict};
 
 use super::pods::CONFIRMATION_TIME;

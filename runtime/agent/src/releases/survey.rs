@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use husk_api::internal::bundle::DIGEST_ANNOTATION;
-use husk_api::internal::trial;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{PODS, Registry, Scope, StorageError};
-use husk_node::internal::FindingKind;
+use husk_api::bundle::DIGEST_ANNOTATION;
+use husk_api::trial;
+use husk_apiserver::{Object, PODS, Registry, Scope, StorageError};
+use husk_node::FindingKind;
 use husk_release::{Finding, Task};
 
 use super::edits::Edits;
@@ -25,7 +24,7 @@ const DEPENDENTS: [&str; 3] = ["replicasets.apps", "controllerrevisions.apps", "
 pub(super) struct Survey {
     registry: Registry,
     applied: Arc<Applied>,
-    of_kubelet: Vec<husk_node::internal::Finding>,
+    of_kubelet: Vec<husk_node::Finding>,
     /// The pods of workloads by the uid of their controller.
     pods: BTreeMap<String, Vec<Object>>,
     /// The ReplicaSets, ControllerRevisions and Jobs, likewise.
@@ -60,7 +59,7 @@ impl Survey {
     pub(super) async fn read(
         registry: &Registry,
         applied: Arc<Applied>,
-        of_kubelet: Vec<husk_node::internal::Finding>,
+        of_kubelet: Vec<husk_node::Finding>,
         node_name: &str,
     ) -> Result<Self, StorageError> {
         let objects = registry.objects();
@@ -127,7 +126,7 @@ impl Survey {
     /// Adds the pods from the API whose variables have earlier values of an object. No release may replace them.
     fn add_outdated_pods(&self, subject: &mut Subject<'_>, item: &Item, scene: &Scene<'_>) {
         let key = &item.key;
-        let is_affected = |finding: &husk_node::internal::Finding| match &finding.kind {
+        let is_affected = |finding: &husk_node::Finding| match &finding.kind {
             FindingKind::OutdatedVariables(all) => {
                 all.iter().any(|it| *it.resource == *key.resource && *it.name == *key.name)
             }

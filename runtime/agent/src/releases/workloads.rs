@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use husk_api::internal::bundle::{DATA_ANNOTATION, IMAGES_ANNOTATION};
-use husk_api::internal::{trial, view};
-use husk_apiserver::internal::Object;
+use husk_api::bundle::{DATA_ANNOTATION, IMAGES_ANNOTATION};
+use husk_api::{trial, view};
+use husk_apiserver::Object;
 use husk_release::{Exits, Finding, State, Task};
 
 use super::pods::Subject;

@@ -7,8 +7,7 @@ mod retry;
 use std::path::Path;
 
 use husk_apiserver::Objects;
-use husk_images::bundle::{ForNode, Unsigned, finish_interrupted_import, pods_dir};
-use husk_images::internal::Outcome;
+use husk_images::bundle::{ForNode, Outcome, Unsigned, finish_interrupted_import, pods_dir};
 use husk_images::{ImageStore, Images, files};
 
 use crate::node_events::{self, NodeEvent};
@@ -25,7 +24,7 @@ pub(crate) async fn start(
     images: &Images,
 ) -> (RescanHandle, impl Future<Output = ()> + use<>) {
     let (own, data) = (config.clone(), data_dir.to_owned());
-    let prepared = husk_engine::task::spawn_blocking(move || prepare_state(&own, &data)).await;
+    let prepared = husk_util::task::spawn_blocking(move || prepare_state(&own, &data)).await;
     let problems = prepared.unwrap_or_default();
     for problem in &problems {
         tracing::warn!("bundles: {problem}");

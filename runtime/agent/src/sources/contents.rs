@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::static_pod::StaticPod;
-use husk_util::internal::FileVersion;
+use husk_util::FileVersion;
 use tokio::sync::watch;
 
 use super::objects::FileObject;

@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_util::internal::task::spawn;
-use husk_util::internal::{Inotify, WatchId, Writes};
+use husk_util::task::spawn;
+use husk_util::{Inotify, WatchId, Writes};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 

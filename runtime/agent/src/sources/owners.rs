@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use husk_api::internal::bundle::{MANIFEST_ANNOTATION, is_kept};
-use husk_api::internal::view;
+use husk_api::bundle::{MANIFEST_ANNOTATION, is_kept};
 use husk_api::static_pod::FILE_ANNOTATION;
+use husk_api::view;
 use husk_apiserver::{ManifestKinds, Objects};
-use husk_images::bundle::ForNode;
-use husk_images::internal::{Installer, ObjectId, Order, Owner};
+use husk_images::Order;
+use husk_images::bundle::{ForNode, Installer, ObjectId, Owner};
 use tokio::runtime::Handle;
 
 use crate::sources::objects::reconcile::is_built_in;

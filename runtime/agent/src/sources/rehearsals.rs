@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use husk_api::internal::bundle::BUNDLE_PREFIX;
+use husk_api::bundle::BUNDLE_PREFIX;
 use husk_api::manifest::Strictness;
 use husk_api::static_pod::Source;
 use husk_images::bundle::ForNode;

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use husk_api::internal::{Ambiguity, mistakes};
 use husk_api::replica::is_replica;
+use husk_api::{Ambiguity, mistakes};
 use husk_apiserver::{NODES, PODS};
-use husk_store::internal::{LOSS_FACT, is_incomplete};
-use husk_store::{Batch, Opened, Scope, Store};
+use husk_store::{Batch, LOSS_FACT, Opened, Scope, Store};
 use serde_json::Value;
 
 use crate::sources::static_pods::manifest_digests;
@@ -32,7 +31,7 @@ pub(crate) fn load_or_create(opened: &Opened, manifests: Option<&Path>, settings
 
     let stored = |resource| store.list(Scope { resource, namespace: None }).objects;
     let mut record = BTreeSet::new();
-    if !stored(NODES.plural).is_empty() || store.fact(LOSS_FACT).is_some() || is_incomplete(store) {
+    if !stored(NODES.plural).is_empty() || store.fact(LOSS_FACT).is_some() || store.is_incomplete() {
         record.extend(manifests.into_iter().flat_map(manifest_digests));
         record.extend(settings.iter().map(|ambiguity| ambiguity.fingerprint.clone()));
 

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_apiserver::{Authority, NODES, Objects, PODS, SERVICE_ACCOUNTS, TokenClaims};
 use husk_node::ServiceAccounts;
 use husk_store::{ObjectKey, Store};
-use husk_util::internal::{idle, supervise};
+use husk_util::{idle, supervise};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use tokio::sync::{Notify, watch};
 

@@ -1,9 +1,9 @@
 //! The limits of the agent's store.
 
-use husk_api::internal::placeholder::is_placeholder;
-use husk_apiserver::internal::LAST_APPLIED;
+use husk_api::placeholder::is_placeholder;
+use husk_apiserver::LAST_APPLIED;
 use husk_node::host::machine;
-use husk_store::internal::Bounds;
+use husk_store::Bounds;
 use serde_json::Value;
 
 use super::unreadable::is_well_formed;

@@ -2,8 +2,8 @@
 //!
 //! `husk diagnose` knows only the current values, so it cannot redact the output of those instances.
 
-use husk_api::internal::view;
-use husk_apiserver::internal::static_pod_uid;
+use husk_api::view;
+use husk_apiserver::static_pod_uid;
 use husk_store::{Batch, ObjectKey, Scope, Store};
 use serde_json::{Value, json};
 

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use husk_api::internal::view;
-use husk_api::storage;
+use husk_api::{storage, view};
 use husk_apiserver::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, Resource};
 use husk_node::volumes::{BoundClaim, ClaimError};
 use husk_store::{Object, ObjectKey, Scope, Store};

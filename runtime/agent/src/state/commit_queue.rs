@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use husk_node::WriteSource;
 use husk_node::host::clock::Clock;
-use husk_node::internal::WriteSource;
 use husk_store::{Batch, CommitError, Committed, Store};
-use husk_util::internal::payer::{self, Payer, thread_cpu_time};
+use husk_util::payer;
+use husk_util::payer::{Payer, thread_cpu_time};
 use tokio::sync::oneshot;
 
 use super::wear::{self, Wear};
@@ -55,7 +56,7 @@ impl CommitQueue {
         };
         if is_idle {
             let queue = self.clone();
-            husk_engine::task::detach(move || queue.write_until_empty());
+            husk_util::task::detach(move || queue.write_until_empty());
         }
         outcome.await.ok()
     }

@@ -3,8 +3,9 @@
 //! Clients see null, which earlier releases cannot decode. The store has Go's zero time instead, so that the Service
 //! still works after a rollback.
 
-use husk_api::internal::json::ZERO_TIME;
-use husk_api::internal::object::{self, Object};
+use husk_api::json::ZERO_TIME;
+use husk_api::object;
+use husk_api::object::Object;
 use husk_apiserver::SERVICES;
 use serde_json::Value;
 

@@ -7,11 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_api::internal::object::{LoadError, Object};
-use husk_apiserver::Shared;
-use husk_apiserver::internal::parsed;
-use husk_store::internal::ReadFailure;
-use husk_store::{Object as Stored, Store};
+use husk_api::object::{LoadError, Object};
+use husk_apiserver::{Shared, parsed};
+use husk_store::{Object as Stored, ReadFailure, Store};
 
 use super::{condition_times, unreadable, volatile};
 
@@ -63,7 +61,7 @@ impl Decoded {
         let mut cache = lock(&self.cache);
         if cache.objects.is_empty() {
             let cache = self.cache.clone();
-            husk_engine::task::spawn(async move {
+            husk_util::task::spawn(async move {
                 tokio::time::sleep(LIFETIME).await;
                 let _expired = std::mem::take(&mut *lock(&cache));
             });

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_store::internal::{self, Follow};
-use husk_store::{OpenError, Opened, Options, Store};
-use husk_util::internal::{Backoff, idle, run_blocking};
+use husk_store::{Follow, OpenError, Opened, Options, Store};
+use husk_util::{Backoff, idle, run_blocking};
 
 /// Interval between checks for the end of a trial, and the first delay after a failure.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -18,9 +17,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 pub(crate) fn open(path: &Path, options: Options, is_on_trial: bool) -> Result<Opened, OpenError> {
     let bounds = super::bounds::for_this_node();
     if is_on_trial {
-        return internal::open(path, options, Follow::EveryCommit, bounds);
+        return Store::open(path, Options { follow: Some(Follow::EveryCommit), bounds, ..options });
     }
-    let opened = internal::open(path, options, Follow::Periodically, bounds)?;
+    let opened = Store::open(path, Options { follow: Some(Follow::Periodically), bounds, ..options })?;
     // `complete` repeats a failed attempt and logs its error.
     let _ = opened.store.encrypt();
     Ok(opened)
@@ -48,7 +47,7 @@ pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) 
 
 fn leave_trial(store: &Store) -> Result<(), husk_store::DiskError> {
     // The periodic verification repeats a failed update of the database.
-    let _ = internal::set_follow(store, Follow::Periodically);
+    let _ = store.set_follow(Follow::Periodically);
     store.encrypt()
 }
 

@@ -1,11 +1,10 @@
 //! Records the [`Exemptions`] of a node at its first start without that record, which may follow an upgrade or a restore.
 
-use husk_api::internal::trial::{KEPT_OBJECTS, RECORDS};
 use husk_api::manifest::template_path;
+use husk_api::trial::{KEPT_OBJECTS, RECORDS};
 use husk_apiserver::RESOURCES;
 use husk_core::Instant;
-use husk_node::internal::Exemptions;
-use husk_store::internal::is_incomplete;
+use husk_node::Exemptions;
 use husk_store::{Batch, Object, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use serde_json::{Value, json};
@@ -19,7 +18,7 @@ const CONFIG_MAPS: [&str; 3] = ["configmaps", "configmaps.cluster.husk.dev", KEP
 /// Saves the record unless it exists. Blocks on disk I/O.
 pub(crate) fn record(store: &Store, now: Instant) {
     // The files that are unreadable now may hold the record, or further pods.
-    if store.fact(FACT).is_some() || is_incomplete(store) {
+    if store.fact(FACT).is_some() || store.is_incomplete() {
         return;
     }
 

@@ -6,15 +6,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_api::internal::trial::RECORDS;
 use husk_api::manifest::Entry;
 use husk_api::storage;
+use husk_api::trial::RECORDS;
 use husk_core::Instant;
-use husk_images::ImageTable;
-use husk_images::internal::{HostPaths, RecordedPaths};
-use husk_store::internal::{apply_unwritten, contents, is_incomplete};
+use husk_images::{HostPaths, ImageTable, RecordedPaths};
 use husk_store::{Batch, Store};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 use serde_json::{Value, json};
 
 use crate::pod_object::is_mirror_pod;
@@ -68,7 +66,7 @@ pub(crate) fn load(store: &Store, now: Instant, data_dir: &Path, rules: &HostPat
     });
 
     // The objects that cannot be read yet may have further paths.
-    if is_incomplete(store) {
+    if store.is_incomplete() {
         return recorded;
     }
     if limit == Limit::Configured && fact.is_some() && recorded.paths().next().is_some() {
@@ -84,7 +82,7 @@ pub(crate) fn load(store: &Store, now: Instant, data_dir: &Path, rules: &HostPat
             || dropped.iter().fold(Batch::new(), |batch, (name, _)| batch.drop_fact(name)).fact(FACT, json.clone());
         if store.commit(now, batch().essential()).is_err() {
             // The fact becomes durable with the next change of the store.
-            let _ = apply_unwritten(store, batch());
+            let _ = store.apply_unwritten(batch());
         }
     }
     if copy.as_ref() != Some(&recorded) {
@@ -99,7 +97,7 @@ fn paths_in_use(store: &Store, data_dir: &Path, manifests: Option<&Path>) -> Rec
         matches!(resource, "persistentvolumes" | "pods" | "podtemplates" | "replicationcontrollers" | RECORDS)
             || matches!(resource.split_once('.'), Some((_, "apps" | "batch")))
     };
-    let objects = contents(store).objects.into_iter().filter(|object| has_paths(object.key.resource()));
+    let objects = store.contents().objects.into_iter().filter(|object| has_paths(object.key.resource()));
     let bodies = objects.filter_map(|object| Some(store.load(&object).ok()?.body.clone()));
 
     let mut survey = Survey { found: RecordedPaths::default(), data_dir, manifests };

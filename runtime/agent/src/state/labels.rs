@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use husk_util::internal::data_dir::{self, ENTRIES, Label};
-use husk_util::internal::lost_found::{label, label_entries};
+use husk_util::data_dir;
+use husk_util::data_dir::{ENTRIES, Label};
+use husk_util::lost_found::{label, label_entries};
 
 /// Labels the directories that the start has created, which would otherwise cause a write on a node that has become idle.
 pub(crate) fn finish_start(data_dir: &Path) {

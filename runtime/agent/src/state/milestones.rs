@@ -8,7 +8,7 @@ use husk_core::reasons::BUILT_IN_CONDITIONS;
 use husk_core::record::PodRecord;
 use husk_core::spec::RestartPolicy;
 use husk_core::status::{ConditionStatus, ContainerState};
-use husk_node::internal::JOB_NAME_LABEL;
+use husk_node::JOB_NAME_LABEL;
 
 /// The importance of a change of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

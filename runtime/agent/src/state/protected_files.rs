@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_apiserver::Credentials;
-use husk_util::internal::data_dir::{ENTRIES, Spare, is_pem};
-use husk_util::internal::spare::{self, Removal, Writer};
+use husk_util::data_dir::{ENTRIES, Spare, is_pem};
+use husk_util::spare;
+use husk_util::spare::{Removal, Writer};
 
 use crate::DaemonConfig;
 use crate::paths::is_reserved_for_node;
@@ -29,7 +30,7 @@ impl ProtectedFiles {
     /// Repairs all files, and updates their spares.
     pub(crate) fn protect(&self) {
         self.protect_credentials();
-        if let Err(error) = husk_images::internal::protect_images(&self.data_dir) {
+        if let Err(error) = husk_images::protect_images(&self.data_dir) {
             tracing::warn!(%error, "cannot verify the image store");
         }
     }

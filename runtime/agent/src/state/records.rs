@@ -9,11 +9,10 @@ use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
 use husk_core::record::PodRecord;
 use husk_core::status::Phase;
-use husk_node::Checkpointer;
 use husk_node::host::clock::Clock;
-use husk_node::internal::{WriteBudget, WriteClass, WriteSource};
+use husk_node::{Checkpointer, WriteBudget, WriteClass, WriteSource};
 use husk_store::{DiskError, Store};
-use husk_util::internal::idle;
+use husk_util::idle;
 use tokio::sync::{Mutex, Notify, watch};
 
 use super::milestones::{Importance, Milestones};
@@ -62,7 +61,7 @@ impl Checkpointer for RecordWriter {
     }
 
     fn has_all_records(&self) -> bool {
-        !husk_store::internal::is_incomplete(&self.store)
+        !self.store.is_incomplete()
     }
 
     fn write_budget(&self) -> WriteBudget {
@@ -161,7 +160,7 @@ impl RecordWriter {
     ) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let (store, now) = (self.store.clone(), self.clock.now());
-        let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
+        let written = husk_util::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
         self.wear.charge(&self.store, WriteSource::Store);
         written.inspect_err(|error| self.health.store.record_failure(error)).map_err(io::Error::other)
     }

@@ -113,7 +113,7 @@ pub(crate) async fn gather(
         recovery.object_without_record(object).await;
     }
     // The unknown directories may belong to pods that cannot be read yet.
-    if husk_store::internal::is_incomplete(store) {
+    if store.is_incomplete() {
         return recovery.recovered;
     }
     RecoveredPods { leftovers: leftovers(bases, &recovery.with_volumes), ..recovery.recovered }

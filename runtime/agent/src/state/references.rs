@@ -10,21 +10,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use husk_api::internal::trial::KEPT_OBJECTS;
-use husk_api::internal::view;
 use husk_api::replica::is_replica;
-use husk_api::{NetworkObjects, from_json};
+use husk_api::trial::KEPT_OBJECTS;
+use husk_api::{NetworkObjects, from_json, view};
 use husk_apiserver::{
-    Authority, CONFIG_MAPS, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource, SECRETS,
-    SERVICES,
+    Authority, CONFIG_MAPS, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, Resource, SECRETS, SERVICES,
 };
-use husk_apiserver::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use husk_core::selector::Labels;
-use husk_node::internal::NetworkUpdate;
 use husk_node::volumes::{BoundClaim, ClaimError};
-use husk_node::{References, ServiceAccounts};
+use husk_node::{NetworkUpdate, References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
-use husk_util::internal::{idle, inherit, supervise};
+use husk_util::{idle, inherit, supervise};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -254,12 +251,12 @@ impl References for StoredReferences {
     fn network_objects(&self) -> NetworkObjects {
         self.index_slices();
 
-        let mut objects = NetworkObjects::default();
-        objects.services = self.services().to_vec();
-        objects.endpoints = self.list(&ENDPOINTS);
-        objects.endpoint_slices = self.list(&ENDPOINT_SLICES);
-        objects.policies = self.list(&NETWORK_POLICIES);
-        objects
+        NetworkObjects {
+            services: self.services().to_vec(),
+            endpoints: self.list(&ENDPOINTS),
+            endpoint_slices: self.list(&ENDPOINT_SLICES),
+            policies: self.list(&NETWORK_POLICIES),
+        }
     }
 
     fn network_version(&self) -> u64 {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use husk_api::replica::is_replica;
 use husk_apiserver::NODES;
 use husk_core::Instant;
-use husk_store::internal::contents;
 use husk_store::{Batch, Expect, Object, ObjectKey, Scope, Store};
 use serde_json::Value;
 
@@ -24,7 +23,7 @@ pub(crate) fn follow(store: &Store, now: Instant, name: &str) {
     let old = node.key.name();
 
     let mut batch = Batch::new().delete(node.key.clone(), Expect::Any);
-    for stored in contents(store).objects {
+    for stored in store.contents().objects {
         // An unreadable Secret or ConfigMap merely keeps the old name in its labels and annotations.
         let Ok(stored) = store.load(&stored).inspect_err(|error| tracing::warn!("{error}")) else { continue };
         let Ok(before @ Value::Object(_)) = serde_json::from_slice(&stored.body) else { continue };

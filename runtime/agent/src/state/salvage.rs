@@ -6,16 +6,14 @@ use std::time::Duration;
 use husk_apiserver::PODS;
 use husk_core::record::PodRecord;
 use husk_core::spec::RestartPolicy;
-use husk_node::ContainerView;
-use husk_store::internal::{self, Contents};
-use husk_store::{Object, Store};
-use husk_util::internal::{idle, monitor, run_blocking};
+use husk_node::{ContainerView, Kubelet};
+use husk_store::{Contents, Object, Store};
+use husk_util::{idle, monitor, run_blocking};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::decoded::decode;
 use super::recovery::may_be_recreated;
-use crate::node::LocalNode;
 use crate::pod_object::{self, State, is_mirror_pod};
 use crate::status::wall_clock::WallClock;
 
@@ -29,7 +27,7 @@ const UNCONFIRMED_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// The kubelet that runs the pods of a store.
 #[derive(Clone)]
 pub(crate) struct PodHost {
-    pub(crate) node: Arc<LocalNode>,
+    pub(crate) node: Arc<Kubelet>,
     pub(crate) wall: Arc<WallClock>,
 }
 
@@ -49,13 +47,13 @@ async fn retry(store: Arc<Store>, host: Option<PodHost>) {
         let host = host.clone();
         let attempt = run_blocking(move || {
             if is_reading_due {
-                internal::take_back(&store, &|added| host.iter().for_each(|host| host.prepare(added)));
+                store.take_back(&|added| host.iter().for_each(|host| host.prepare(added)));
             }
-            if is_reading_due && age > UNCONFIRMED_LIFETIME && !internal::is_incomplete(&store) {
+            if is_reading_due && age > UNCONFIRMED_LIFETIME && !store.is_incomplete() {
                 // The next attempt repeats a failed removal.
-                let _ = internal::abandon_unread(&store);
+                let _ = store.abandon_unread();
             }
-            internal::unlock(&store) || internal::has_unread(&store)
+            store.unlock() || store.has_unread()
         });
         if matches!(attempt.await, Ok(false)) {
             return;

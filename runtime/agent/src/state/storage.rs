@@ -4,14 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use husk_api::internal::object::{canonical_status, encode_readable};
-use husk_api::internal::view;
-use husk_apiserver::internal::{Object, Snapshot, Update, load, not_readable, parsed, parsed_with_status};
-use husk_apiserver::{Change, Expected, Feed, Key, Page, Scan, Scope, Shared, Storage, StorageError, Watch};
+use husk_api::object::{canonical_status, encode_readable};
+use husk_api::view;
+use husk_apiserver::{
+    Expected, Feed, Key, Object, Scope, Snapshot, Storage, StorageError, Update, Watch, load, not_readable,
+    parsed_with_status,
+};
 use husk_node::host::clock::Clock;
-use husk_store::internal::apply_unwritten;
 use husk_store::{Batch, ChangeKind, CommitError, Expect, ObjectKey, Store, WatchError};
-use husk_util::internal::{progress, run_blocking};
+use husk_util::{progress, run_blocking};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -129,7 +130,7 @@ impl StoreStorage {
         };
 
         let store = self.store.clone();
-        match run_blocking(move || apply_unwritten(&store, batch)).await {
+        match run_blocking(move || store.apply_unwritten(batch)).await {
             Ok(Ok(applied)) => applied.objects.last().map(|object| self.decoded.get(object)).ok_or(error),
             _ => Err(error),
         }
@@ -140,26 +141,6 @@ impl StoreStorage {
 impl Storage for StoreStorage {
     fn revision(&self) -> u64 {
         self.store.version()
-    }
-
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        Ok(self.read(key).await?.map(parsed))
-    }
-
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        self.scan(scope, after).await?.into_page()
-    }
-
-    async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
-        self.snapshot(scope, after).await.map(Snapshot::into_scan)
-    }
-
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
-        self.write(key, expected, object).await.map(parsed)
-    }
-
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        self.erase(key, revision).await.map(parsed)
     }
 
     async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
@@ -286,10 +267,6 @@ impl Reader {
 
 #[async_trait]
 impl Feed for Reader {
-    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
-        self.next_update().await?.into_change()
-    }
-
     async fn next_update(&mut self) -> Result<Update, StorageError> {
         let (key, change) = self.next_stored().await?;
         let before = change.previous.as_ref().map(|previous| self.decoded.share(previous, None));

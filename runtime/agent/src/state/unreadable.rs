@@ -1,10 +1,9 @@
 //! Confines the effect of a stored object that cannot be parsed to that object.
 
-use husk_api::internal::deep_json::{self, KEPT_DEPTH};
-use husk_api::internal::object::Object as ApiObject;
-use husk_api::internal::placeholder;
-use husk_apiserver::internal::is_alias;
-use husk_apiserver::{NAMESPACES, RESOURCES};
+use husk_api::deep_json::KEPT_DEPTH;
+use husk_api::object::Object as ApiObject;
+use husk_api::{deep_json, placeholder};
+use husk_apiserver::{NAMESPACES, RESOURCES, is_alias};
 use husk_store::{Object, Scope, Store};
 use serde_json::{Value, json};
 

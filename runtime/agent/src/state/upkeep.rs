@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::Objects;
-use husk_store::Store;
-use husk_store::internal::{self as store, Finding};
-use husk_util::internal::spare;
-use husk_util::internal::{idle, next_tick, run_blocking, supervise};
+use husk_store::{Finding, Store};
+use husk_util::{idle, next_tick, run_blocking, spare, supervise};
 use tokio::time::Instant;
 
 pub(crate) use super::protected_files::ProtectedFiles;
@@ -22,7 +20,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 /// Returns the events for the repairs since the last call. Waits for a running transaction.
 pub(crate) fn events(store: &Store) -> Vec<NodeEvent> {
-    let of_store = store::findings(store).into_iter().map(|finding| {
+    let of_store = store.take_findings().into_iter().map(|finding| {
         let (reason, message) = match finding {
             Finding::Repaired(message) => ("StateRepaired", message),
             Finding::Unprotected(message) => ("StateCopyFailed", message),
@@ -51,9 +49,9 @@ async fn verify_periodically(files: &ProtectedFiles, store: &Arc<Store>, objects
         let files = files.clone();
         let store = store.clone();
         let checked = run_blocking(move || {
-            let is_due = age >= if store::needs_maintenance(&store) { backoff } else { VERIFY_INTERVAL };
+            let is_due = age >= if store.needs_maintenance() { backoff } else { VERIFY_INTERVAL };
             if is_due {
-                store::maintain(&store);
+                store.maintain();
                 files.protect();
             } else {
                 files.protect_credentials();

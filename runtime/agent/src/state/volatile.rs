@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use husk_api::internal::object::{Object, encode};
-use husk_api::internal::view;
+use husk_api::object::{Object, encode};
+use husk_api::view;
 use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_node::host::clock::Clock;
-use husk_node::internal::{JOB_NAME_LABEL, WriteBudget, WriteClass, WriteSource};
+use husk_node::{JOB_NAME_LABEL, WriteBudget, WriteClass, WriteSource};
 use husk_store::Store;
 use serde_json::Value;
 

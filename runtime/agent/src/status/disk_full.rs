@@ -9,7 +9,7 @@ use husk_core::eviction::Signal;
 use husk_node::host::clock::Clock;
 use husk_node::host::machine;
 use husk_store::Store;
-use husk_util::internal::refuses_writes;
+use husk_util::refuses_writes;
 
 use crate::health::Health;
 use crate::node_events::NodeEvent;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_api::static_pod::PodName;
 use husk_apiserver::{Involved, Objects};
 use husk_core::event::EventKind;
-use husk_util::internal::{SmallMap, idle};
+use husk_util::{SmallMap, idle};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval_at};

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use husk_apiserver::{
-    Expected, Key, NODE_METRICS, Objects, POD_METRICS, Page, Scope, Shared, Storage, StorageError, Watch,
+    Expected, Key, NODE_METRICS, Object, Objects, POD_METRICS, Scope, Shared, Snapshot, Storage, StorageError, Watch,
 };
 use husk_node::stats::usage::UsageSampler;
 use jiff::Timestamp;
@@ -130,22 +130,29 @@ impl Storage for MetricsStorage {
         self.0.revision()
     }
 
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        Ok(self.all(&key.resource).into_iter().find_map(|(known, object)| (known == *key).then_some(object)))
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        Ok(self
+            .all(&key.resource)
+            .into_iter()
+            .find_map(|(known, object)| (known == *key).then(|| Object::from_value(&object))))
     }
 
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
         let is_requested = |key: &Key| scope.has(key) && after.is_none_or(|after| key > after);
         let all = self.all(&scope.resource).into_iter();
-        let items = all.filter_map(|(key, object)| is_requested(&key).then_some(object)).collect();
-        Ok(Page { revision: self.revision(), items })
+        let items = Vec::from_iter(all.filter_map(|(key, object)| is_requested(&key).then_some(object)));
+        Ok(Snapshot::new(
+            self.revision(),
+            items.len(),
+            Arc::new(move |index: usize| Ok(Object::from_value(&items[index]))),
+        ))
     }
 
-    async fn put(&self, _: &Key, _: Expected, _: Value) -> Result<Shared, StorageError> {
+    async fn write(&self, _: &Key, _: Expected, _: Value) -> Result<Object, StorageError> {
         Err(read_only_error())
     }
 
-    async fn delete(&self, _: &Key, _: u64) -> Result<Shared, StorageError> {
+    async fn erase(&self, _: &Key, _: u64) -> Result<Object, StorageError> {
         Err(read_only_error())
     }
 

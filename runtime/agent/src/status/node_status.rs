@@ -5,22 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::trial::{SIMULATED_CONDITION, SIMULATED_REASON};
-use husk_api::internal::view;
-use husk_apiserver::internal::extended_resources;
-use husk_apiserver::{NODES, NodeCondition, NodeReport, NodeReportOptions, Objects, Shared, StorageError};
+use husk_api::trial::{SIMULATED_CONDITION, SIMULATED_REASON};
+use husk_api::view;
+use husk_apiserver::{
+    NODES, NodeCondition, NodeReport, NodeReportOptions, Objects, Shared, StorageError, extended_resources,
+};
 use husk_core::Input;
 use husk_core::admission::NodeState;
 use husk_core::eviction::Pressure;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use husk_util::internal::{idle, supervise, ticks};
+use husk_node::Kubelet;
+use husk_util::{idle, supervise, ticks};
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::watch;
 
 use super::disk_full::DiskMonitor;
 use super::state_loss::LossMonitor;
-use crate::node::LocalNode;
 use crate::node_events;
 
 /// Interval at which the node's status is refreshed.
@@ -30,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Updates the Node object's status and passes changes that users make to it on to the node.
 pub(crate) struct NodeStatusUpdater {
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     objects: Objects,
     /// The current `maxPods`.
     max_pods: watch::Receiver<u32>,
@@ -40,7 +41,7 @@ pub(crate) struct NodeStatusUpdater {
 
 impl NodeStatusUpdater {
     pub(crate) fn new(
-        node: Arc<LocalNode>,
+        node: Arc<Kubelet>,
         objects: Objects,
         max_pods: watch::Receiver<u32>,
         disk: DiskMonitor,
@@ -100,8 +101,8 @@ impl NodeStatusUpdater {
                     let current = unusable.borrow_and_update().clone();
                     self.report_devices(&mut reported, current).await;
                 }
-                change = changes.next() => {
-                    let change = change?;
+                change = changes.next_update() => {
+                    let change = change?.into_change()?;
                     let desired = |node: &Option<Shared>| node.as_ref().map(|node| {
                         (node["spec"].clone(), node["metadata"]["labels"].clone(), node["status"]["allocatable"].clone())
                     });
@@ -163,9 +164,7 @@ impl NodeStatusUpdater {
             });
         }
 
-        let mut options = NodeReportOptions::default();
-        options.addresses = addresses.internal();
-        options.conditions = &conditions;
+        let options = NodeReportOptions { addresses: addresses.internal(), conditions: &conditions };
         self.objects.report_node_with_options(&fields, options).await
     }
 

@@ -2,7 +2,7 @@
 
 use husk_apiserver::Objects;
 use husk_node::net::ServiceProblem;
-use husk_util::internal::idle;
+use husk_util::idle;
 use serde_json::json;
 use tokio::sync::watch;
 

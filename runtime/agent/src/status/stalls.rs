@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_apiserver::Objects;
-use husk_util::internal::{LoopStatus, STALL_TIMEOUT, Supervisor, idle, supervise};
+use husk_util::{LoopStatus, STALL_TIMEOUT, Supervisor, idle, supervise};
 
 use crate::node_events::{self, NodeEvent};
 

@@ -3,20 +3,17 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use husk_apiserver::NodeCondition;
-use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
-use husk_apiserver::internal::Object;
+use husk_apiserver::{ACKNOWLEDGE_LOSS, NodeCondition, Object};
 use husk_core::Instant;
 use husk_node::host::clock::Clock;
-use husk_store::internal::{LOSS_FACT, UNREADABLE_FACT, abandon_unread, apply_unwritten, loss_fact};
-use husk_store::{Batch, Store};
-use husk_util::internal::run_blocking;
+use husk_store::{Batch, LOSS_FACT, Store, UNREADABLE_FACT, loss_fact};
+use husk_util::run_blocking;
 
 /// Commits a batch together with the description of a loss. Must be called on a thread that may block.
 pub(crate) fn record(store: &Store, now: Instant, batch: Batch, description: &str) {
     let fact = loss_fact(store.fact(LOSS_FACT).as_deref(), description);
     let batch = batch.fact(LOSS_FACT, fact).essential();
-    if let Err(error) = store.commit(now, batch.clone()).or_else(|_| apply_unwritten(store, batch)) {
+    if let Err(error) = store.commit(now, batch.clone()).or_else(|_| store.apply_unwritten(batch)) {
         tracing::error!(%error, "cannot record a loss: {description}");
     }
 }
@@ -70,7 +67,7 @@ impl LossMonitor {
             let now = self.clock.now();
             // After a failure, the next update of the Node tries again.
             let acknowledge = move || match loss {
-                Loss::Unreadable => abandon_unread(&store).is_ok(),
+                Loss::Unreadable => store.abandon_unread().is_ok(),
                 Loss::Damaged => store.commit(now, Batch::new().drop_fact(LOSS_FACT).essential()).is_ok(),
             };
             if matches!(run_blocking(acknowledge).await, Ok(true)) {

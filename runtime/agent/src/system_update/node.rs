@@ -8,7 +8,7 @@ use husk_api::system_update::{ALLOW_DOWNGRADE, BOARD_LABEL, COMMITTED_LABEL, STA
 use husk_apiserver::{NODES, Objects, StorageError};
 use husk_core::event::EventKind;
 use husk_update::{Install, Phase, RunDir, Status};
-use husk_util::internal::idle;
+use husk_util::idle;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde_json::Value;
 use tokio::io::Interest;

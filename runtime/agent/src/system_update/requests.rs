@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use husk_update::{Install, Operation, Reply};
-use husk_util::internal::{Backoff, idle};
+use husk_util::{Backoff, idle};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 

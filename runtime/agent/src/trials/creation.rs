@@ -2,8 +2,8 @@
 //!
 //! The workload itself is never changed, so the next `apply` or `rollout undo` finds what the last one has left.
 
-use husk_api::internal::trial::{self, Record, Retry};
-use husk_api::internal::view;
+use husk_api::trial::{Record, Retry};
+use husk_api::{trial, view};
 use husk_apiserver::{Key, Objects, PODS, StorageError};
 use serde_json::Value;
 

@@ -1,9 +1,8 @@
 //! Makes the pods of a workload follow its record.
 
-use husk_api::internal::trial::{self, CONDITION, KEPT, Kept, RESTORED, REVERTED, Record, Report, Retry};
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{DeleteOptions, ObjectRef, Objects, PODS, Preconditions, Registry, StorageError};
+use husk_api::trial::{CONDITION, KEPT, Kept, RESTORED, REVERTED, Record, Report, Retry};
+use husk_api::{trial, view};
+use husk_apiserver::{DeleteOptions, Object, ObjectRef, Objects, PODS, Preconditions, Registry, StorageError};
 use serde_json::Value;
 
 use super::record;
@@ -31,7 +30,7 @@ pub(super) async fn enforce(
 
     #[cfg(feature = "cluster")]
     if let Some(replacement) = pod.is_replica().then(|| replica_in_place_of(record, meta)).flatten() {
-        return husk_cluster::internal::restore_replica(registry.objects(), &pod.to_value(), replacement).await;
+        return husk_cluster::restore_replica(registry.objects(), &pod.to_value(), replacement).await;
     }
 
     // The source of static pods replaces them itself, and they cannot be changed.

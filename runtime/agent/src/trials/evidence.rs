@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::trial::{COMPARING, REVERTED, Record, Report};
-use husk_api::internal::view;
-use husk_apiserver::Involved;
-use husk_apiserver::internal::Object;
+use husk_api::trial::{COMPARING, REVERTED, Record, Report};
+use husk_api::view;
+use husk_apiserver::{Involved, Object};
 use husk_core::event::EventKind;
 use husk_core::termination_message;
+use husk_node::Kubelet;
 
 use super::Services;
-use crate::node::LocalNode;
 use crate::pod_object::node_uid;
 
 /// Returns the end of each container's log, by the container's name.
-pub(crate) fn logs(node: &LocalNode, pod: &Object) -> BTreeMap<String, String> {
+pub(crate) fn logs(node: &Kubelet, pod: &Object) -> BTreeMap<String, String> {
     let mut logs = BTreeMap::new();
     for container in pod.pod_spec().all_containers() {
         let output = node.logs().output(&node_uid(pod), container.name()).unwrap_or_default();

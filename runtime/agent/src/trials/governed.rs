@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::bundle::describe;
-use husk_api::internal::{trial, view};
+use husk_api::bundle::describe;
+use husk_api::{trial, view};
 
 /// The fate of the record that a workload of a release may have from its own trials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

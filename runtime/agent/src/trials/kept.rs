@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::trial::{self, KEPT_OBJECTS, Kept, Record, STATIC_HASH, Usage};
-use husk_api::internal::view;
 use husk_api::replica::{ANNOTATION, is_replica};
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Objects, Scope, StorageError};
+use husk_api::trial::{KEPT_OBJECTS, Kept, Record, STATIC_HASH, Usage};
+use husk_api::{trial, view};
+use husk_apiserver::{Key, Object, Objects, Scope, StorageError};
 use husk_images::ImageStore;
-use husk_util::internal::run_blocking;
+use husk_util::run_blocking;
 use serde_json::{Value, json};
 
 use crate::shipments::shipment_of;

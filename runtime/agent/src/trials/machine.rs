@@ -18,11 +18,11 @@ mod duties;
 mod timers;
 mod versions;
 
-use husk_api::internal::trial::{
-    self, Candidate, Duty, Fault, Good, Kept, Origin, Policy, Record, Report, Retry, Standing, Subject, Tally,
+use husk_api::trial::{
+    Candidate, Duty, Fault, Good, Kept, Origin, Policy, Record, Report, Retry, Standing, Subject, Tally,
 };
-use husk_api::internal::view;
-use husk_core::internal::Starts;
+use husk_api::{trial, view};
+use husk_core::trial::Starts;
 use serde_json::Value;
 
 use self::duties::covers;

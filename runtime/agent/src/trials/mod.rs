@@ -34,15 +34,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use husk_api::internal::trial::{self, Kept, RECORDS, STATIC_HASH};
-use husk_api::internal::view;
-use husk_apiserver::internal::{Object, Update};
-use husk_apiserver::{Key, Objects, PODS, Registry, Scope, StorageError};
+use husk_api::trial::{Kept, RECORDS, STATIC_HASH};
+use husk_api::{trial, view};
+use husk_apiserver::{Key, Object, Objects, PODS, Registry, Scope, StorageError, Update};
 use husk_images::ImageStore;
-use husk_node::internal::Finding;
+use husk_node::{Finding, Kubelet};
 use husk_store::Store;
-use husk_store::internal::is_incomplete;
-use husk_util::internal::{Backoff, RestartableLoop, idle, progress};
+use husk_util::{Backoff, RestartableLoop, idle, progress};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,7 +55,6 @@ pub(crate) use self::record::key as record_key;
 use self::subject::takes_part;
 use self::workload::{FORGET_AFTER_MS, Workload};
 use crate::health::Health;
-use crate::node::LocalNode;
 
 /// Maximum number of stopped pods without a trial that are remembered.
 const MAX_STOPPED: usize = 16;
@@ -75,7 +72,7 @@ pub(crate) struct Substitutes {
 /// The parts of the agent that trials use.
 struct Services {
     registry: Registry,
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     images: ImageStore,
     preparer: Preparer,
     findings: watch::Receiver<Vec<Finding>>,
@@ -102,7 +99,7 @@ impl Trials {
     pub(crate) fn new(
         registry: Registry,
         store: Arc<Store>,
-        node: Arc<LocalNode>,
+        node: Arc<Kubelet>,
         references: watch::Receiver<u64>,
         data_dir: PathBuf,
         preparer: Preparer,
@@ -225,7 +222,7 @@ impl Trials {
         let mut used = self.assign(&stored, pods);
 
         // Unreadable pods and records may still need what seems unused.
-        let is_complete = !is_incomplete(&self.store);
+        let is_complete = !self.store.is_incomplete();
         let mut result = Ok(());
         for workload in &mut self.workloads {
             progress();

@@ -2,9 +2,10 @@
 
 use std::ops::Deref;
 
-use husk_api::internal::health::{self, Finding};
-pub(crate) use husk_api::internal::health::{Activity, ContainerState, Run};
-use husk_apiserver::internal::Object;
+use husk_api::health;
+use husk_api::health::Finding;
+pub(crate) use husk_api::health::{Activity, ContainerState, Run};
+use husk_apiserver::Object;
 
 use crate::pod_object::node_uid;
 

@@ -1,9 +1,8 @@
 //! Stores the record of a workload, and derives from it the pods that run in place of a displaced version.
 
-use husk_api::internal::trial::{self, Displaced, KEPT, Kept, Origin, RECORDS, RESTORED, Record, STATIC_HASH};
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, STATIC_POD_UID};
+use husk_api::trial::{Displaced, KEPT, Kept, Origin, RECORDS, RESTORED, Record, STATIC_HASH};
+use husk_api::{trial, view};
+use husk_apiserver::{Key, Object, STATIC_POD_UID};
 use serde_json::Value;
 
 /// The field of a restored pod's annotation [`KEPT`] that tells it from the other pods of one comparison.

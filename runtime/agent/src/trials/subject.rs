@@ -1,7 +1,8 @@
 //! Selects the pod of a workload that the rules observe.
 
-use husk_api::internal::trial::{self, RESTORED, Record};
-use husk_apiserver::internal::Object;
+use husk_api::trial;
+use husk_api::trial::{RESTORED, Record};
+use husk_apiserver::Object;
 
 use super::record;
 

@@ -5,12 +5,11 @@ mod model;
 
 use std::sync::Arc;
 
-use husk_api::internal::trial::{self, KEPT_OBJECTS, Kept, Origin, Record, Report, Retry, TRIAL};
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Memory, Objects, SECRETS, Scope};
+use husk_api::trial::{KEPT_OBJECTS, Kept, Origin, Record, Report, Retry, TRIAL};
+use husk_api::{trial, view};
+use husk_apiserver::{Memory, Object, Objects, SECRETS, Scope};
 use husk_core::spec::ProbeKind;
-use husk_node::internal::{Finding, FindingKind};
+use husk_node::{Finding, FindingKind};
 use husk_release::{DutyReport, WorkReport};
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Feeds the state of one workload to the rules, and stores their decisions.
 
-use husk_api::internal::trial::{self, Kept, Record, Report, Retry};
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Expected, Key, StorageError};
+use husk_api::trial;
+use husk_api::trial::{Kept, Record, Report, Retry};
+use husk_apiserver::{Expected, Key, Object, StorageError};
 use serde_json::Value;
 
 use super::enforcement::{Evaluation, enforce};

@@ -7,14 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use husk_apiserver::internal::{BundleAction, BundleCommand, Upload, UploadKind, Uploads};
-use husk_apiserver::{ApiError, Objects};
+use husk_apiserver::{ApiError, BundleAction, BundleCommand, Objects, Upload, UploadKind, Uploads};
 use husk_engine::Image;
-use husk_images::bundle::{BundleError, ForNode, Trust};
-use husk_images::internal::{
-    HostPaths, Installer, MAX_UPLOADED_ARCHIVE, ObjectId, Order, Outcome, PathUse, Report, SavedStatus, UploadFormat,
-};
-use husk_images::{Digest, ImageStore, StoreError};
+use husk_images::bundle::{BundleError, ForNode, Installer, ObjectId, Outcome, Report, SavedStatus, Trust};
+use husk_images::{Digest, HostPaths, ImageStore, MAX_UPLOADED_ARCHIVE, Order, PathUse, StoreError, UploadFormat};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use husk_api::internal::bundle::{IMAGES_ANNOTATION, RELEASES};
-use husk_api::internal::{trial, view};
+use husk_api::bundle::{IMAGES_ANNOTATION, RELEASES};
 use husk_api::manifest::template_path;
+use husk_api::modules::MODULES_ANNOTATION;
+use husk_api::{trial, view};
 use husk_apiserver::RESOURCES;
 use husk_images::bundle::ForNode;
-use husk_images::internal::MODULES_ANNOTATION;
 use husk_images::{ImageStore, StoreError};
 use husk_store::{Scope, Store};
-use husk_util::internal::{idle, next_tick, run_blocking};
+use husk_util::{idle, next_tick, run_blocking};
 use tokio::sync::watch;
 
 /// Interval of scans while the objects change.
@@ -104,7 +104,7 @@ fn referenced_digests(store: &Store) -> String {
     }
     add_last_good_digests(store, &mut digests);
 
-    let head = if husk_store::internal::is_incomplete(store) { UNKNOWN } else { "" };
+    let head = if store.is_incomplete() { UNKNOWN } else { "" };
     lines(head, &digests)
 }
 

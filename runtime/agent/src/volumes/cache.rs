@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use husk_apiserver::{Objects, Resource, Shared, StorageError};
 use husk_controllers::volumes::Action;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 
 /// Parsed objects and the state of the disk. Without them, each new claim would cost a reading of all others.
 #[derive(Default)]

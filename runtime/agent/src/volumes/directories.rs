@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{lost_found, sync_dir};
+use husk_util::{lost_found, sync_dir};
 
 /// Suffix of the file that names a directory's claim. The name of a volume cannot contain an underscore.
 const OWNER_SUFFIX: &str = "_claim";
@@ -64,7 +64,7 @@ pub(super) fn disown(root: &Path, name: &str) -> io::Result<()> {
 /// Removes a directory with its contents.
 pub(super) fn remove(root: &Path, name: &str) -> io::Result<()> {
     let directory = root.join(name);
-    if let Err(error) = husk_engine::remove_tree(&directory)
+    if let Err(error) = husk_util::remove_tree(&directory)
         && !matches!(unless_missing(directory.symlink_metadata()), Ok(None))
     {
         return Err(error);

@@ -11,18 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use husk_api::RawObject;
-use husk_api::internal::view;
 use husk_api::storage::VOLUMES_DIR;
-use husk_apiserver::internal::{Controller, Next, Object, Update, Watches, run_controller};
+use husk_api::{RawObject, view};
 use husk_apiserver::{
-    Expected, Key, NODES, ObjectRef, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Registry, Resource,
-    STORAGE_CLASSES, Shared, StorageError, WriteOptions, revision_of,
+    Controller, Expected, Key, NODES, Next, Object, ObjectRef, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS,
+    Registry, Resource, STORAGE_CLASSES, Shared, StorageError, Update, Watches, WriteOptions, revision_of,
+    run_controller,
 };
 use husk_controllers::Event;
 use husk_controllers::volumes::{Action, Consumer, Snapshot, Step, default_class, reconcile};
 use husk_node::volumes::is_claim_mounted;
-use husk_util::internal::{Backoff, SmallMap, idle, run_blocking};
+use husk_util::{Backoff, SmallMap, idle, run_blocking};
 use serde_json::Value;
 
 use self::cache::Cache;

@@ -1,18 +1,17 @@
 //! Test fixture: an agent in this process, whose link to the control plane can be cut.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::{ClusterConfig, ClusterSettings, Configuration, Daemon, DaemonConfig, StaticPodsConfig};
-use husk_api::{Gates, RawObject};
+use husk_agent::{ClusterConfig, ClusterSettings, Configuration, Daemon, StaticPodsConfig};
+use husk_api::RawObject;
 use husk_apiserver::{ObjectRef, PODS, Registry, Resource, WriteOptions};
 use husk_cluster::JoinConfig;
 use husk_control_plane::{ControlPlane, Link, wait_for};
 use husk_core::backoff::BackoffConfig;
 use husk_images::ImageTable;
 use husk_node::net::NetworkConfig;
-use husk_node::{KubeletConfig, MemoryReferences, NodeLimits};
+use husk_node::{KubeletConfig, NodeLimits};
 use husk_store::Store;
 use husk_test_support::ports;
 use serde_json::{Value, json};
@@ -58,34 +57,27 @@ impl Device {
         let images = [("toolbox", "toolbox.wasm"), ("busybox", "toolbox.wasm"), ("nginx", "web.wasm")];
         let images = images.map(|(name, file)| (name.into(), husk_prerequisites::built::guest(file)));
         let file = Configuration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
-        let config = DaemonConfig {
-            node: KubeletConfig {
-                data_dir: dir.join("data"),
-                cache_dir: Some(target.join("modules")),
-                images: ImageTable::new(images),
-                images_config: file.images(),
-                devices: file.husk.devices.peripherals(),
-                references: Arc::new(MemoryReferences::default()),
-                node_name: "device".into(),
-                limits: NodeLimits { crash_loop, ..NodeLimits::default() },
-            },
-            socket: dir.join("api.sock"),
-            listen: None,
-            secure_listen: None,
-            static_pods: Some(StaticPodsConfig::new(dir.join("manifests"))),
-            bundles: None,
-            shutdown_grace: Duration::from_secs(30),
-            shutdown_grace_critical: Duration::ZERO,
-            max_pods: 110,
-            gates: Gates::default(),
+
+        let mut config = Configuration::default().daemon_config(&dir.join("data"));
+        config.node = KubeletConfig {
+            cache_dir: Some(target.join("modules")),
+            images: ImageTable::new(images),
+            images_config: file.images(),
+            devices: file.husk.devices.peripherals(),
+            limits: NodeLimits { crash_loop, ..NodeLimits::default() },
+            network: NetworkConfig { resolv_conf: None, ..NetworkConfig::default() },
+            ..KubeletConfig::new(dir.join("data"), "device")
         };
-        let mut network = NetworkConfig::default();
-        network.resolv_conf = None;
+        config.socket = dir.join("api.sock");
+        config.static_pods = Some(StaticPodsConfig::new(dir.join("manifests")));
+        config.node.host_paths.manifests = Some(dir.join("manifests"));
+        config.bundles = None;
+        config.shutdown_grace = Duration::from_secs(30);
+        config.max_pods = 110;
+        config.cluster = Some(self.cluster.clone());
+
         let runtime = Runtime::new().expect("a runtime");
-        let mut options = husk_agent::DaemonOptions::default();
-        options.network = network;
-        options.cluster = Some(self.cluster.clone());
-        let daemon = runtime.block_on(Daemon::start_with_options(config, options));
+        let daemon = runtime.block_on(Daemon::start(Box::new(config)));
         self.running = Some((daemon.expect("the agent starts"), runtime));
     }
 

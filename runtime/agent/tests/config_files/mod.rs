@@ -1,7 +1,5 @@
 //! Tests of configuration files as kubeadm and editors save them.
 
-mod released_types;
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use husk_agent::LocalNode;
+use husk_agent::Containers;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{
     Api, Key, Listener, Memory, NodeInfo, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
 };
 use husk_core::backoff::BackoffConfig;
 use husk_core::io::PodUid;
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
+use husk_images::ImageTable;
+use husk_node::{Kubelet, KubeletConfig, NodeLimits, NodeUpdate};
 use husk_test_support::async_wait::{TIMEOUT, until};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -37,23 +37,19 @@ impl Fixture {
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("temp dir");
         let config = KubeletConfig {
-            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new([("toolbox".into(), guest("toolbox.wasm"))]),
-            images_config: ImagesConfig::default(),
-            devices: Peripherals::default(),
-            references: Arc::new(MemoryReferences::default()),
-            node_name: "device".into(),
             // Restart a crashed container quickly.
             limits: NodeLimits {
                 crash_loop: BackoffConfig::standard(Some(Duration::from_secs(1))),
                 ..NodeLimits::default()
             },
+            ..KubeletConfig::new(dir.path().join("data"), "device")
         };
-        let node = Arc::new(LocalNode::start(config).expect("an agent"));
+        let node = Arc::new(Kubelet::start(config, None).expect("an agent"));
         let objects = Objects::new(Arc::new(Memory::default()));
         let node_info = NodeInfo { node_name: "device".into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
-        let api = Api::new(objects.clone(), Arc::new(node.containers()), node_info);
+        let api = Api::new(objects.clone(), Arc::new(Containers::new(&node)), node_info);
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
@@ -149,10 +145,10 @@ fn resource(kind: &str) -> &'static Resource {
 }
 
 /// Applies pod objects to the node, as the agent does.
-async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, dir: PathBuf) {
+async fn apply(node: Arc<Kubelet>, objects: Objects, keys: Keys, dir: PathBuf) {
     let mut changes = objects.watch(resource("Pod").scope(None), 1).expect("a watch");
     loop {
-        let change = changes.next().await.expect("a change");
+        let change = changes.next_update().await.expect("a change").into_change().expect("readable");
         let Some(object) = &change.after else { continue };
         let pod: Pod = serde_json::from_value((**object).clone()).expect("a pod");
         let uid = PodUid::from(pod.metadata.uid.as_deref().expect("a uid"));
@@ -166,7 +162,7 @@ async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, dir: PathBuf)
 }
 
 /// Writes pod statuses to the objects, as the agent does.
-async fn report(node: Arc<LocalNode>, objects: Objects, keys: Keys) {
+async fn report(node: Arc<Kubelet>, objects: Objects, keys: Keys) {
     let wall = WallClockEpoch(node.epoch().try_into().expect("a time"));
     let mut updates = node.watch();
     drop(node);

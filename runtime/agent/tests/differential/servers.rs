@@ -140,7 +140,7 @@ impl Servers {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let listener = runtime.block_on(Listener::tcp(([127, 0, 0, 1], 0).into())).expect("a port");
         let address = listener.address().expect("an address");
-        let objects = runtime.block_on(async { husk_agent::internal::open_objects(dir.path()) }).expect("a store");
+        let objects = runtime.block_on(async { husk_agent::open_objects(dir.path()) }).expect("a store");
         let api = Api::new(objects, Arc::new(NoNode), NodeInfo::default());
         api.registry().expect_garbage_collector();
         runtime.spawn(serve_connections(api, vec![listener]));

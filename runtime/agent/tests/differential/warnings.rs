@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use husk_api::Gates;
-use husk_api::internal::json::{items, name, text};
-use husk_api::internal::warnings::for_manifest;
+use husk_api::json::{items, name, text};
 use husk_api::manifest::{Audience, Reader, template_path};
+use husk_api::warnings::for_manifest;
 use husk_apiserver::ManifestKinds;
 use serde_json::{Value, json};
 

@@ -13,29 +13,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::pod::fill_pod_spec;
-use super::{default_pod, default_string, default_template, spec};
-use crate::Object;
+use super::{default_string, spec};
 use crate::schema::Struct;
 use crate::typed::edit_as_json;
 
 const ROLLING_UPDATE: &str = "RollingUpdate";
 /// Default `revisionHistoryLimit` of a workload.
 const REVISIONS: i32 = 10;
-
-/// Applies the defaults that Kubernetes sets when an object is created.
-pub fn default_object(object: &mut Object) {
-    match object {
-        Object::Pod(pod) => default_pod(pod),
-        Object::Job(object) => job(object),
-        Object::Deployment(object) => deployment(object),
-        Object::ReplicaSet(object) => replica_set(object),
-        Object::DaemonSet(object) => daemon_set(object),
-        Object::StatefulSet(object) => stateful_set(object),
-        Object::ConfigMap(_) => {}
-        Object::Secret(object) => secret(object),
-    }
-    object.template_mut().into_iter().for_each(default_template);
-}
 
 /// Applies the Kubernetes defaults to an object in JSON form.
 ///

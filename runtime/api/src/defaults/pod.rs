@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1 as k8s;
 use serde_json::{Map, Value};
 
 use super::spec::{self, Fields};
+use crate::json::items_mut;
 use crate::schema::Struct;
 use crate::typed::edit_as_json;
-use crate::untyped::items_mut;
 use crate::{core_spec, from_json};
 
 /// Applies the defaults that Kubernetes sets when a pod is created.

@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use crate::amount;
 use crate::image_tag::has_latest_tag;
+use crate::json::{items_mut, text};
 use crate::schema::{Item, Struct};
-use crate::untyped::{items_mut, text};
 
 /// Default mode of files projected from API objects: rw-r--r--.
 const FILE_MODE: i32 = 0o644;

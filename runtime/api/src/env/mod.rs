@@ -32,7 +32,6 @@ pub trait EnvSources {
     fn allocatable(&self) -> &ResourceList;
 
     /// Returns a message if an object that was not returned exists, but could not be read.
-    #[doc(hidden)]
     fn read_error(&self, _resource: &str, _name: &str) -> Option<String> {
         None
     }

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1 as k8s;
 use serde_json::Value;
 
 use super::{Gate, Gates};
+use crate::json::{items, items_mut, text};
 use crate::typed::{ValuePath, edit_as_json};
-use crate::untyped::{items, items_mut, text};
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 

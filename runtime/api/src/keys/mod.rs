@@ -7,11 +7,11 @@ mod tests;
 use serde_json::Value;
 
 use self::table::{KEYS, Place};
-use crate::object::template_path;
+use crate::json::{items, text};
 use crate::replica::CONFIG_SOURCE;
 use crate::suggest::nearest;
 use crate::trial::{self, TRIAL};
-use crate::untyped::{items, text};
+use crate::typed_object::template_path;
 use crate::view;
 
 const DOMAIN: &str = "husk.dev";

@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
 use crate::k8s::Pod;
-use crate::object::template_path;
+use crate::typed_object::template_path;
 use crate::{Document, Object, Written};
 
 /// Maximum number of characters of `generateName` that a generated name keeps, as upstream.

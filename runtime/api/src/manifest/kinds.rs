@@ -36,7 +36,6 @@ pub struct ServedKind {
 
 /// The problems that a [`Catalog`] finds in an object.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Review {
     /// Unknown fields and values of the wrong type, as pairs of path and message.
     pub malformed: Vec<(String, String)>,

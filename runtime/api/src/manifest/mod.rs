@@ -19,22 +19,19 @@ use crate::k8s::{Pod, PodTemplateSpec};
 use crate::schema::{Runner, Struct, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::written::collect;
-use crate::{DEFAULT_NAMESPACE, ErrorKind, FieldError, Gates, NetworkObjects, Problem, Written};
-use crate::{keys, mistakes};
+use crate::{DEFAULT_NAMESPACE, ErrorKind, FieldError, Gates, NetworkObjects, Problem, Written, keys, mistakes};
 
 pub use self::classes::Classes;
 pub use self::entry::Entry;
 use self::kinds::Verdict;
 pub use self::kinds::{Catalog, Review, ServedKind};
-pub use crate::object::content_digest;
-pub use crate::object::template_path;
+pub use crate::typed_object::{content_digest, template_path};
 
 /// Kinds that a client must always specify completely.
 const COMPLETE_KINDS: [&str; 3] = ["Pod", "ConfigMap", "Secret"];
 
 /// The objects of a manifest, and its problems.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Manifest {
     /// The objects of served kinds, in file order.
     pub entries: Vec<Entry>,
@@ -79,7 +76,6 @@ impl Manifest {
 
 /// The consumer of a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Audience {
     /// An agent.
     Agent,

@@ -103,7 +103,6 @@ impl ServiceAllocator {
     }
 
     /// Undoes one call of [`reserve`](Self::reserve) for the same Service.
-    #[doc(hidden)]
     pub fn release(&mut self, service: &Service) {
         self.change(service, Used::remove);
     }

@@ -15,7 +15,6 @@ use crate::strict;
 
 /// The Services, Endpoints, EndpointSlices and NetworkPolicies of manifests. Each is defaulted and has a namespace.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct NetworkObjects {
     /// Services, in file order.
     pub services: Vec<Service>,

@@ -9,11 +9,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::drop_nulls;
-use crate::object::content_digest;
 use crate::problem::plain_part;
 use crate::scalar::{self, Dialect};
 use crate::tree::{self, Node};
 use crate::typed::{ValuePath, from_json_loosely};
+use crate::typed_object::content_digest;
 use crate::yaml;
 
 const NUMBER: &str = "YAML reads this text as a number, and changes it; put it in quotes, or write the decimal number";

@@ -134,7 +134,7 @@ mod tests {
             "candidate": {"version": "3", "kept": null, "starts": 2, "before": {"app": 4_294_967_296_u64}},
             "previous": null,
         });
-        crate::untyped::merge_patch(&mut record, &json!({"good": good, "failed": failed}));
+        crate::json::merge_patch(&mut record, &json!({"good": good, "failed": failed}));
         record
     }
 

@@ -39,7 +39,6 @@ pub trait ObjectRules: Sized {
     }
 
     /// Validates the JSON of a new object, or of one that replaces `old`.
-    #[doc(hidden)]
     fn validate_json(new: &Value, old: Option<&Value>) -> Result<Vec<FieldError>, DecodeError>
     where
         Self: DeserializeOwned,

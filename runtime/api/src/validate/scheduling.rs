@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::errors::{Errors, FieldError, Path};
 use super::objects::{ObjectRules, Report};
 use super::{metadata, names, placement, resources};
-use crate::untyped::text;
+use crate::json::text;
 use crate::{Gates, from_json, view};
 
 /// The name, value and description of each PriorityClass that always exists.

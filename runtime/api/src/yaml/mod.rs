@@ -20,7 +20,7 @@ use self::event::Failure;
 use self::limits::TreeSize;
 pub use self::limits::{MAX_BYTES, MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES};
 use self::split::Part;
-use crate::json;
+use crate::json_parser;
 use crate::problem::Problem;
 use crate::scalar::{self, Dialect};
 use crate::tree::{Node, Value};
@@ -135,7 +135,7 @@ impl Parsed {
             return;
         };
         let is_like_json = content.trim_start().starts_with('{');
-        if let Some(documents) = is_like_json.then(|| json::documents_at(content, line)).flatten() {
+        if let Some(documents) = is_like_json.then(|| json_parser::documents_at(content, line)).flatten() {
             for (_, node) in documents {
                 self.count += 1;
                 self.add_document(node, dialect);

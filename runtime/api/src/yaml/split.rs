@@ -1,6 +1,6 @@
 //! Splits a file at its document separators, and normalizes line ends and byte order marks as kubectl does.
 
-use crate::json;
+use crate::json_parser;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -70,7 +70,7 @@ fn has_content(line: &str) -> bool {
 /// Returns the length of the lines of a leading JSON object if YAML follows it without a separator, and otherwise 0.
 fn leading_json_length(text: &str) -> usize {
     let object = text.trim_start_matches(BYTE_ORDER_MARK).trim_start();
-    let rest = object.starts_with('{').then(|| json::after_value(object)).flatten();
+    let rest = object.starts_with('{').then(|| json_parser::after_value(object)).flatten();
     match rest.and_then(|rest| rest.split_once('\n')) {
         Some((blank, rest)) if blank.trim().is_empty() && starts_with_key(rest) => text.len() - rest.len(),
         _ => 0,

@@ -1,6 +1,6 @@
 //! The description of an action that RBAC allows or denies.
 
-use husk_api::internal::view::{List, PolicyRule};
+use husk_api::view::{List, PolicyRule};
 
 use crate::access::user::User;
 use crate::status::ApiError;

@@ -1,11 +1,10 @@
 //! The node's certificate authority, whose key also protects service account tokens.
 
-use std::fs;
-use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::{fs, io};
 
-use husk_util::internal::{Durability, FileMode, Replacement, pem, spare};
+use husk_util::{Durability, FileMode, Replacement, pem, spare};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256,

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use husk_util::internal::{Backoff, idle, supervise};
+use husk_util::{Backoff, idle, supervise};
 
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
 use crate::access::roles;

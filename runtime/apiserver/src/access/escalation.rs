@@ -1,6 +1,7 @@
 //! Prevents privilege escalation: users can grant only the permissions that they hold.
 
-use husk_api::internal::view::{self, ClusterRole, PolicyRule};
+use husk_api::view;
+use husk_api::view::{ClusterRole, PolicyRule};
 use serde_json::{Value, json};
 
 use crate::access::attributes::Attributes;

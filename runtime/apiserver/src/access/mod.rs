@@ -15,4 +15,4 @@ pub(crate) mod token_file;
 pub(crate) mod tokens;
 pub(crate) mod user;
 
-pub(crate) use husk_api::internal::json::{items as list, text, texts};
+pub(crate) use husk_api::json::{items as list, text, texts};

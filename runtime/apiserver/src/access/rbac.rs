@@ -1,6 +1,6 @@
 //! The RBAC authorizer. It reads the stored bindings for each request, so a change takes effect at once.
 
-use husk_api::internal::view::{List, PolicyRule, RoleRef, Subject};
+use husk_api::view::{List, PolicyRule, RoleRef, Subject};
 
 use crate::access::attributes::Attributes;
 use crate::access::user::{MASTERS, ROLE_GROUP_PREFIX, User, service_account_user};

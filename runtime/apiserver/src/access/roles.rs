@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
-use husk_api::internal::json::name;
-use husk_api::internal::view::{self, ClusterRole, RoleBinding};
+use husk_api::json::name;
+use husk_api::view;
+use husk_api::view::{ClusterRole, RoleBinding};
 use serde_json::Value;
 
 use crate::access::builtin::{self, AUTOUPDATE};
@@ -92,7 +93,7 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     while let Some(&aggregate) = reached.get(next) {
         next += 1;
         for selector in ClusterRole::new(aggregate).aggregation_rule().cluster_role_selectors() {
-            let Ok(selector) = husk_api::internal::selector(selector) else { continue };
+            let Ok(selector) = husk_api::selector(selector) else { continue };
             for (other, _) in all.iter().zip(&all_labels).filter(|(_, labels)| selector.matches(labels)) {
                 if !reached.iter().any(|known| name(known) == name(other)) {
                     reached.push(other);

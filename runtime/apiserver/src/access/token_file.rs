@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use husk_util::internal::text::{self, Encoding, Line};
+use husk_util::text;
+use husk_util::text::{Encoding, Line};
 use jiff::Timestamp;
 
 use crate::access::user::{ADMIN, User};
@@ -27,7 +28,6 @@ const LEEWAY: i64 = 300;
 
 /// A token in a [`TokenFile`]. Its `Display` form is its line, without the line break.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListedToken {
     /// The token's [digest](crate::Credentials::digest).
     pub digest: String,
@@ -141,14 +141,14 @@ impl TokenFile {
     /// # Errors
     /// Returns an error that names the file if it cannot be read, unless it is unchanged since the last read.
     pub fn list(&self) -> io::Result<Vec<ListedToken>> {
-        self.list_with(|| husk_util::internal::spare::read(&self.path)).map_err(|error| self.named(&error))
+        self.list_with(|| husk_util::spare::read(&self.path)).map_err(|error| self.named(&error))
     }
 
     fn list_with(&self, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<Vec<ListedToken>> {
         let revision = match fs::metadata(&self.path) {
             Ok(metadata) => (metadata.ino(), metadata.size(), metadata.ctime(), metadata.ctime_nsec()),
             // The spare has its inode in another block.
-            Err(error) if husk_util::internal::is_disk_fault(&error) => Revision::default(),
+            Err(error) if husk_util::is_disk_fault(&error) => Revision::default(),
             Err(error) => return Err(error),
         };
         let bytes = read();
@@ -190,7 +190,7 @@ impl TokenFile {
     /// # Errors
     /// Returns an error that names the file if it cannot be read or written.
     pub fn revoke(&self, id_or_user: &str) -> io::Result<Vec<ListedToken>> {
-        husk_util::internal::spare::update_existing(&self.path, || self.comment_out(id_or_user))
+        husk_util::spare::update_existing(&self.path, || self.comment_out(id_or_user))
             .map_err(|error| self.named(&error))
     }
 

@@ -58,7 +58,6 @@ impl TokenClaims {
     }
 
     /// Names the node of the pod that the token is bound to. `uid` is `None` if the Node does not exist.
-    #[doc(hidden)]
     #[must_use]
     pub fn on_node(mut self, name: &str, uid: Option<&str>) -> Self {
         let node = &mut self.0[OBJECTS][NODES.singular];

@@ -5,9 +5,9 @@ mod conditions;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use husk_api::internal::view;
 use husk_api::manifest::template_path;
-use husk_util::internal::{SmallMap, idle, inherit, supervise};
+use husk_api::view;
+use husk_util::{SmallMap, idle, inherit, supervise};
 use serde_json::Value;
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use husk_util::internal::progress;
+use husk_util::progress;
 
 use super::runner::{Controller, Next, Watches};
 use crate::objects::Objects;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Peekable, unfold};
 use futures_util::{FutureExt as _, StreamExt as _};
-use husk_util::internal::{Backoff, RestartableLoop, idle, progress};
+use husk_util::{Backoff, RestartableLoop, idle, progress};
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};

@@ -102,7 +102,6 @@ impl Api {
     }
 
     /// Writes the objects of [`run_access_controller`](Self::run_access_controller) once.
-    #[doc(hidden)]
     pub async fn sync_access(&self) -> Result<(), StorageError> {
         let Some(authority) = self.authority() else { return Ok(()) };
         controller::sync_all(self.objects(), authority.certificate(), &mut false).await

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Selection of the container that a request targets, and checks of its state.
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 use crate::http::api::Api;

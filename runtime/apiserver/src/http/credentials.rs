@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -71,8 +71,8 @@ impl Credentials {
             |file: &str, error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", dir.join(file).display()));
         let read = |file: &str| {
             let path = dir.join(file);
-            husk_util::internal::spare::fallback(&path, husk_util::internal::read_file_limited(&path, MAX_PEM_BYTES))
-                .map(|bytes| husk_util::internal::pem::normalize(&bytes).into_bytes())
+            husk_util::spare::fallback(&path, husk_util::read_file_limited(&path, MAX_PEM_BYTES))
+                .map(|bytes| husk_util::pem::normalize(&bytes).into_bytes())
                 .map_err(|error| file_error(file, &error))
         };
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(Self::CERTIFICATE)?).collect();

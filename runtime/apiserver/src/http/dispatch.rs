@@ -111,7 +111,7 @@ impl Api {
     }
 
     async fn objects_request(&self, location: Location, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
-        if proxy::is_target(&location) {
+        if location.endpoint() == Endpoint::Proxy {
             return proxy::respond(self, &location, request).await;
         }
         let verb = verb(request, &location)?;
@@ -121,7 +121,7 @@ impl Api {
         match endpoint {
             Endpoint::Timeline => return timeline::serve(self, &location, &query),
             Endpoint::Log => return logs::serve(self, &location, &query, request).await,
-            Endpoint::Attach if port_forward::is_target(&location) => {
+            Endpoint::PortForward => {
                 return port_forward::respond(self, &location, &query, request).await;
             }
             Endpoint::Exec | Endpoint::Attach => return exec::respond(self, &location, &query, request).await,

@@ -58,7 +58,7 @@ pub(crate) async fn respond(
 ) -> Result<Response, ApiError> {
     let pod = container::pod(api, location).await?;
     let name = container::resolve_name(&pod, query.get("container"))?;
-    let is_exec = location.subresource.is_some_and(|subresource| subresource.door == Endpoint::Exec);
+    let is_exec = location.subresource.is_some_and(|subresource| subresource.endpoint == Endpoint::Exec);
     let options = Options::from_query(query, ["stdin", "stdout", "stderr"], is_exec)?;
     start(api, &pod, &name, options, request).await
 }

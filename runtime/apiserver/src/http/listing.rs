@@ -4,8 +4,8 @@
 //! snapshot therefore measures the items, and keeps those that fit into the buffer. A second pass streams the others.
 
 use bytes::Bytes;
-use husk_api::internal::placeholder;
-use husk_util::internal::payer;
+use husk_api::placeholder;
+use husk_util::payer;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_LENGTH;

@@ -78,7 +78,7 @@ pub(crate) struct Location {
 
 impl Location {
     pub(crate) fn endpoint(&self) -> Endpoint {
-        self.subresource.map_or(Endpoint::Main, |subresource| subresource.door)
+        self.subresource.map_or(Endpoint::Main, |subresource| subresource.endpoint)
     }
 
     /// Returns the namespace, or `""` if there is none.
@@ -169,7 +169,7 @@ mod tests {
     fn location(path: &str) -> Option<Parts> {
         match route(path)? {
             Route::Objects(Location { resource, namespace, name, subresource }) => {
-                Some((resource.qualified(), namespace, name, subresource.map(|s| s.door)))
+                Some((resource.qualified(), namespace, name, subresource.map(|s| s.endpoint)))
             }
             _ => None,
         }

@@ -17,8 +17,8 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use husk_util::internal::payer::{Callers, Payer, paid_by};
-use husk_util::internal::{idle, inherit, monitor};
+use husk_util::payer::{Callers, Payer, paid_by};
+use husk_util::{idle, inherit, monitor};
 use hyper::body::Incoming;
 use hyper::header::{HOST, ORIGIN};
 use hyper::server::conn::http1;

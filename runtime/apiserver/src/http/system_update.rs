@@ -2,8 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use husk_update::internal::FIRMWARE_ACTIONS;
-use husk_update::{Operation, Reply, Status};
+use husk_update::{FIRMWARE_ACTIONS, Operation, Reply, Status};
 use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::json;
@@ -24,7 +23,6 @@ pub trait SystemUpdates: Send + Sync + 'static {
     async fn perform(&self, operation: Operation, body: Bytes) -> Reply;
 
     /// Begins or cancels the preparation for a firmware update.
-    #[doc(hidden)]
     async fn prepare_firmware(&self, _action: &str) -> Reply {
         Reply::Refused("this node has no data that is sealed to its firmware".into())
     }

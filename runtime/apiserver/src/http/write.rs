@@ -1,6 +1,6 @@
 //! Handlers that write objects. They decode the request, call the [`Registry`](crate::Registry) and encode its result.
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::{Value, json};
 
 use crate::http::api::Api;

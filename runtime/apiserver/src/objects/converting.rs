@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use crate::resources::versions::Conversion;
-use crate::storage::changes::{Change, Feed, Watch};
-use crate::storage::{Expected, Key, Page, Scope, Shared, Snapshot, Storage, StorageError};
+use crate::storage::changes::{Feed, Watch};
+use crate::storage::{Expected, Key, Object, Scope, Snapshot, Storage, StorageError, Update, parsed};
 
 /// A converting view of a storage, or of a watch on it.
 pub(crate) struct View<T> {
@@ -15,9 +15,14 @@ pub(crate) struct View<T> {
     pub(crate) inner: T,
 }
 
-impl<T> View<T> {
+impl<T: 'static> View<T> {
     fn stored_key(&self, key: &Key) -> Key {
         self.conversion.stored.key(&key.namespace, &key.name)
+    }
+
+    fn to_served(&self) -> impl Fn(Object) -> Object + use<T> {
+        let convert = self.conversion.to_served;
+        move |object| Object::from_value(&convert(parsed(object)))
     }
 }
 
@@ -27,30 +32,26 @@ impl Storage for View<Arc<dyn Storage>> {
         self.inner.revision()
     }
 
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        Ok(self.inner.get(&self.stored_key(key)).await?.map(self.conversion.to_served))
-    }
-
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        self.snapshot(scope, after).await?.into_scan().into_page()
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        Ok(self.inner.read(&self.stored_key(key)).await?.map(self.to_served()))
     }
 
     async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
         let scope = self.conversion.stored.scope(scope.namespace.as_deref());
         let stored = self.inner.snapshot(&scope, after.map(|key| self.stored_key(key)).as_ref()).await?;
-        Ok(stored.converted(self.conversion.to_served))
+        Ok(stored.converted(self.to_served()))
     }
 
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
         let key = self.stored_key(key);
         // If the object changes after this read, it no longer meets `expected`.
-        let stored = self.inner.get(&key).await?.unwrap_or_default();
+        let stored = self.inner.read(&key).await?.map(parsed).unwrap_or_default();
         let object = (self.conversion.to_stored)(object, &stored);
-        self.inner.put(&key, expected, object).await.map(self.conversion.to_served)
+        self.inner.write(&key, expected, object).await.map(self.to_served())
     }
 
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        self.inner.delete(&self.stored_key(key), revision).await.map(self.conversion.to_served)
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
+        self.inner.erase(&self.stored_key(key), revision).await.map(self.to_served())
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
@@ -61,12 +62,10 @@ impl Storage for View<Arc<dyn Storage>> {
 
 #[async_trait]
 impl Feed for View<Watch> {
-    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
-        let change = self.inner.next().await?;
-        let [before, after, removed] = [&change.before, &change.after, &change.removed]
-            .map(|object| object.clone().map(self.conversion.to_served));
-        let key = self.conversion.served.key(&change.key.namespace, &change.key.name);
-        Ok(Arc::new(Change { revision: change.revision, key, before, after, removed }))
+    async fn next_update(&mut self) -> Result<Update, StorageError> {
+        let Update { revision, key, before, after } = self.inner.next_update().await?;
+        let key = self.conversion.served.key(&key.namespace, &key.name);
+        Ok(Update { revision, key, before: before.map(self.to_served()), after: after.map(self.to_served()) })
     }
 
     fn revision(&self) -> u64 {

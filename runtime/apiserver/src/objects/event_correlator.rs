@@ -58,7 +58,7 @@ impl Correlator {
     /// Registers an event and returns how to record it.
     pub(crate) fn correlate(&mut self, now: Instant, event: EventFields<'_>) -> Verdict {
         // The failures that lead to a revert would use up the limit before it.
-        if [GUEST_REASON, husk_api::internal::trial::REVERTED].contains(&event.type_and_reason[1]) {
+        if [GUEST_REASON, husk_api::trial::REVERTED].contains(&event.type_and_reason[1]) {
             return Verdict::Own;
         }
 

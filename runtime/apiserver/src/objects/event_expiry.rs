@@ -129,7 +129,7 @@ mod tests {
     #[tokio::test]
     async fn guest_warning_outlasts_routine_events() {
         for max_bytes in [50_000, usize::MAX] {
-            let objects = Objects::new(std::sync::Arc::new(crate::internal::evicting_memory(max_bytes)));
+            let objects = Objects::new(std::sync::Arc::new(crate::Memory::evicting(max_bytes)));
             for index in 0..3 * MAX_EVENTS {
                 let name = index.to_string();
                 let (kind, reason) = if index == 0 { ("Warning", GUEST_REASON) } else { ("Normal", "Pulled") };
@@ -147,7 +147,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_events_are_read_only_if_one_has_expired() {
-        let objects = Objects::new(std::sync::Arc::new(crate::PackedMemory::default()));
+        let objects = Objects::new(std::sync::Arc::new(crate::Memory::default()));
         let expired = GC_INTERVAL_EVENTS + 1;
         for index in 0..=2 * GC_INTERVAL_EVENTS {
             assert!(objects.old_events.lock().await.candidates.is_empty());

@@ -6,7 +6,7 @@ use std::time;
 
 use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -86,7 +86,6 @@ impl Objects {
     }
 
     /// Like [`record_event`](Self::record_event), for the pod with this key and the UID in the event.
-    #[doc(hidden)]
     pub async fn record_pod_event(
         &self,
         key: &Key,

@@ -53,7 +53,6 @@ pub struct NodeCondition {
 
 /// Further parts of a `Node` status. Start from `NodeReportOptions::default()`.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct NodeReportOptions<'a> {
     /// The `InternalIP` addresses, in order. [`NodeReport::address`] is used only if there is none.
     pub addresses: &'a [IpAddr],

@@ -5,8 +5,8 @@
 mod scopes;
 pub(crate) mod usage;
 
-use husk_api::internal::view;
 use husk_api::replica::is_replica;
+use husk_api::view;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use serde_json::{Value, json};

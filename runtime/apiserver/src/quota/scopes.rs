@@ -1,6 +1,7 @@
 //! The scopes that restrict a ResourceQuota to some pods or claims.
 
-use husk_api::internal::view::{self, List};
+use husk_api::view;
+use husk_api::view::List;
 use husk_core::qos::QosClass;
 use serde_json::Value;
 

@@ -1,7 +1,6 @@
 //! The amounts that one object is charged, by the names that a quota uses for them.
 
-use husk_api::internal::view;
-use husk_api::{core_spec, from_json, k8s, storage};
+use husk_api::{core_spec, from_json, k8s, storage, view};
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{PodSpec, ResourceList};

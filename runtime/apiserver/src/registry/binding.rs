@@ -1,8 +1,7 @@
 //! The binding subresource, through which a scheduler assigns a pod to a node.
 
-use husk_api::RawObject;
-use husk_api::internal::json::{is_terminating, items, name};
-use husk_api::internal::view;
+use husk_api::json::{is_terminating, items, name};
+use husk_api::{RawObject, view};
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
 use husk_core::selector::Selector;
 use serde_json::{Map, Value, json};
@@ -12,7 +12,7 @@ use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::PODS;
 use crate::resources::workloads::{DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS};
-use crate::storage::{Expected, Key, Object, Shared, StorageError, revision_of};
+use crate::storage::{Expected, Key, Object, Shared, StorageError, parsed, revision_of};
 
 /// Maximum number of attempts to write a status when the budget is modified concurrently.
 const ATTEMPTS: usize = 16;
@@ -27,7 +27,7 @@ type Workloads = BTreeMap<String, Object>;
 /// none.
 pub(crate) fn selector(budget: &Value) -> Selector {
     let written = view::PodDisruptionBudget::new(budget).spec().selector();
-    husk_api::internal::selector(written).unwrap_or_else(|_| Selector::nothing())
+    husk_api::selector(written).unwrap_or_else(|_| Selector::nothing())
 }
 
 /// Returns whether the pod's `Ready` condition is true.
@@ -39,7 +39,7 @@ pub(crate) fn is_ready(status: view::PodStatus<'_>) -> bool {
 pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<Option<Shared>, StorageError> {
     let storage = objects.storage(&key.resource);
     for _ in 0..ATTEMPTS {
-        let Some(current) = storage.get(key).await? else { return Ok(None) };
+        let Some(current) = storage.read(key).await?.map(parsed) else { return Ok(None) };
         // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
         let mut pods = objects.read_all(&PODS.scope(Some(&key.namespace))).await?;
         let selector = selector(&current);
@@ -52,9 +52,9 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<Option<Share
         if budget["status"] == current["status"] {
             return Ok(None);
         }
-        match storage.put(key, Expected::Revision(revision_of(&current)), budget).await {
+        match storage.write(key, Expected::Revision(revision_of(&current)), budget).await {
             Err(StorageError::Conflict) => tokio::task::yield_now().await,
-            other => return other.map(|budget| selects_nothing.then_some(budget)),
+            other => return other.map(|budget| selects_nothing.then(|| parsed(budget))),
         }
     }
     Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
@@ -161,7 +161,7 @@ mod tests {
     use crate::resources::BUDGETS;
     use crate::storage::changes::Watch;
     use crate::storage::memory::Memory;
-    use crate::storage::{Page, Scope, Storage};
+    use crate::storage::{Scope, Snapshot, Storage};
 
     /// Storage that evicts a pod and decrements the budget during the first listing of pods.
     struct Evicting(Memory, AtomicBool);
@@ -172,32 +172,32 @@ mod tests {
             self.0.revision()
         }
 
-        async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-            self.0.get(key).await
+        async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+            self.0.read(key).await
         }
 
-        async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-            let page = self.0.list(scope, after).await?;
+        async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
+            let page = self.0.snapshot(scope, after).await?;
             if *scope.resource == *"pods" && !self.1.swap(true, Ordering::Relaxed) {
                 for (key, field, value) in [
                     (PODS.key("default", "a"), "/metadata/deletionTimestamp", json!("2030-01-01T00:00:00Z")),
                     (BUDGETS.key("default", "b"), "/status/disruptionsAllowed", json!(0)),
                 ] {
-                    let current = self.0.get(&key).await?.expect("the object exists");
-                    let mut object = (*current).clone();
+                    let current = self.0.read(&key).await?.expect("the object exists");
+                    let mut object = current.to_value();
                     *object.pointer_mut(field).expect("a field") = value;
-                    self.0.put(&key, Expected::Revision(revision_of(&current)), object).await?;
+                    self.0.write(&key, Expected::Revision(current.revision()), object).await?;
                 }
             }
             Ok(page)
         }
 
-        async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
-            self.0.put(key, expected, object).await
+        async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
+            self.0.write(key, expected, object).await
         }
 
-        async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-            self.0.delete(key, revision).await
+        async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
+            self.0.erase(key, revision).await
         }
 
         fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::RawObject;
-use husk_api::internal::{missing_files, placeholder, view};
+use husk_api::{RawObject, missing_files, placeholder, view};
 use serde_json::Value;
 
 use crate::metadata::{remove_duplicate_owners, remove_metadata, take_managed_fields};
@@ -53,7 +52,7 @@ pub(super) async fn candidate(
 ) -> Result<(Value, Owners, Vec<String>), ApiError> {
     let resource = target.resource;
     let old = &live.object;
-    let endpoint = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
+    let endpoint = target.subresource.map_or(Endpoint::Main, |subresource| subresource.endpoint);
     if placeholder::is_placeholder(old) {
         put(&mut raw.value, placeholder::FIELD, Value::Null);
     }
@@ -123,7 +122,7 @@ pub(super) async fn candidate(
         object["metadata"]["generation"] = (generation + 1).into();
     }
     if target.subresource.is_none_or(|subresource| subresource.name == "scale") {
-        warnings.append(&mut husk_api::internal::warnings::for_write(&object, Some(old)));
+        warnings.append(&mut husk_api::warnings::for_write(&object, Some(old)));
     }
     if object == *old {
         return Ok((object, owners, warnings));

@@ -1,7 +1,6 @@
 //! Creating objects.
 
-use husk_api::internal::{missing_files, view};
-use husk_api::{FieldError, RawObject};
+use husk_api::{FieldError, RawObject, missing_files, view};
 use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
@@ -134,7 +133,7 @@ async fn store(
 
     // The client was warned about the template from which a controller creates an object.
     if options.field_manager.is_some() {
-        warnings.append(&mut husk_api::internal::warnings::for_write(&object, None));
+        warnings.append(&mut husk_api::warnings::for_write(&object, None));
     }
 
     // Sets the fields that depend on this node or on the name, such as a pod's `spec.nodeName`.

@@ -1,9 +1,9 @@
 //! Deletion of objects: immediately, after a grace period, or after their contents are deleted.
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::deletion::{self, Deletion, Target, Verdict};
 use husk_core::status::Phase;
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::resource::{Removal, Resource};
 use crate::resources::workloads::{JOBS, REPLICATION_CONTROLLERS};
 use crate::resources::{EVENTS, items, put};
 use crate::status::{ApiError, Cause, api_error};
-use crate::storage::{Expected, Key, Shared, StorageError, revision_of, set_revision};
+use crate::storage::{Expected, Key, Shared, StorageError, parsed, revision_of, set_revision};
 
 /// Maximum number of attempts for a deletion that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
@@ -136,7 +136,7 @@ pub(super) fn remove<'a>(
                     Shared::new(object)
                 })
             } else {
-                storage.put(key, Expected::Revision(revision_of(&current)), object).await
+                storage.write(key, Expected::Revision(revision_of(&current)), object).await.map(parsed)
             };
             match written {
                 Ok(object) => return Ok(Deleted { object, is_gone }),

@@ -1,6 +1,6 @@
 //! The eviction subresource: pod deletion subject to disruption budgets.
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::time::Instant;
 use serde_json::Value;
 

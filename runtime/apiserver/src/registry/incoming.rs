@@ -3,8 +3,7 @@
 
 use std::borrow::Cow;
 
-use husk_api::internal::{mistakes, view};
-use husk_api::{ErrorKind, FieldError, RawObject};
+use husk_api::{ErrorKind, FieldError, RawObject, mistakes, view};
 use serde_json::Value;
 
 use crate::metadata::{remove_duplicate_owners, remove_metadata};

@@ -23,12 +23,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use husk_api::RawObject;
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 
 use crate::metadata::now;
 use crate::objects::Objects;
 use crate::registry::services::ServiceConfig;
-use crate::resource::{NodeInfo, Resource, Subresource};
+use crate::resource::{Endpoint, NodeInfo, Resource, Subresource};
 use crate::resources::{NAMESPACES, PODS};
 use crate::status::ApiError;
 use crate::storage::{Key, Object, Shared, StorageError};
@@ -85,7 +85,7 @@ impl<'a> ObjectRef<'a> {
 
     /// Returns whether the reference is to the `binding` of a pod.
     pub(crate) fn is_binding(self) -> bool {
-        self.subresource.is_some_and(|subresource| subresource.name == Subresource::BINDING.name)
+        self.subresource.is_some_and(|subresource| subresource.endpoint == Endpoint::Binding)
     }
 
     fn key(self) -> Key {
@@ -163,7 +163,6 @@ impl Registry {
     }
 
     /// Makes this registry and its clones reject the new Pods and Jobs for which `refusal` returns a reason.
-    #[doc(hidden)]
     pub fn refuse_work_with(&self, refusal: RefusalFn) {
         self.refusal.get_or_init(|| Refusal(refusal));
     }
@@ -207,7 +206,6 @@ impl Registry {
     }
 
     /// Like [`create`](Self::create), but does not decode the result.
-    #[doc(hidden)]
     pub fn create_object<'a>(
         &'a self,
         target: ObjectRef<'a>,
@@ -228,7 +226,6 @@ impl Registry {
     }
 
     /// Like [`update`](Self::update), but does not decode the result.
-    #[doc(hidden)]
     pub fn update_object<'a>(
         &'a self,
         target: ObjectRef<'a>,

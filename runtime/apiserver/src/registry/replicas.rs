@@ -1,7 +1,7 @@
 //! Keeps clients and controllers from changing or forging the replicas of a joined cluster's objects.
 
-use husk_api::internal::view;
 use husk_api::replica::{ANNOTATION, FINALIZER, is_replica};
+use husk_api::view;
 use serde_json::Value;
 
 use crate::resource::Resource;

@@ -3,8 +3,9 @@
 //! The stored Services are the only record of what is allocated. A lock covers the time from reading them to storing
 //! the new one.
 
-use husk_api::internal::view;
-use husk_api::{DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, kubernetes_service};
+use husk_api::{
+    DEFAULT_NAMESPACE, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, ServiceAllocator, kubernetes_service, view,
+};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};

@@ -1,7 +1,6 @@
 //! The `update` and `patch` verbs, for objects and their subresources.
 
-use husk_api::internal::{placeholder, view};
-use husk_api::{ErrorKind, FieldError, RawObject};
+use husk_api::{ErrorKind, FieldError, RawObject, placeholder, view};
 use serde_json::Value;
 
 use crate::metadata::{is_removable, remove_metadata, take_managed_fields};

@@ -1,6 +1,6 @@
 //! Definitions of ServiceAccounts, the RBAC resources and the reviews for the generic request handlers.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
@@ -24,7 +24,7 @@ pub static SERVICE_ACCOUNTS: Resource = Resource {
     short_names: &["sa"],
     subresources: &[Subresource {
         name: "token",
-        door: Endpoint::Main,
+        endpoint: Endpoint::Main,
         kind: Some((AUTHENTICATION_GROUP, "v1", "TokenRequest")),
         verbs: &["create"],
     }],

@@ -1,7 +1,6 @@
 //! Definition of the `poddisruptionbudgets` resource for the generic request handlers.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, view};
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_api::default_endpoint_slice;
-use husk_api::internal::{default_claim_json, default_service_json};
+use husk_api::{default_claim_json, default_endpoint_slice, default_service_json};
 use serde_json::Value;
 
 use super::autoscalers::v1;

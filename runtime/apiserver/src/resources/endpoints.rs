@@ -1,7 +1,6 @@
 //! Definitions of the `endpoints` and `endpointslices` resources for the generic request handlers.
 
-use husk_api::internal::view;
-use husk_api::{default_endpoint_slice, default_endpoints};
+use husk_api::{default_endpoint_slice, default_endpoints, view};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

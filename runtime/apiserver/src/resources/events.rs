@@ -2,13 +2,12 @@
 
 mod v1;
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::Value;
 
-pub(crate) use self::v1::EVENTS_AS_V1;
-pub(crate) use self::v1::EVENTS_V1;
+pub(crate) use self::v1::{EVENTS_AS_V1, EVENTS_V1};
 use super::typed::{self, or, since};
 use crate::resource::{Column, Resource};
 

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, view};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Leases, which carry node heartbeats.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Definitions of the resources `limitranges` and `resourcequotas`.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, ResourceQuota};
 use serde_json::{Value, json};

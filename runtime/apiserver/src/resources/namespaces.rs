@@ -1,7 +1,6 @@
 //! Definition of the `namespaces` resource for the generic request handlers.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, view};
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
@@ -13,15 +12,12 @@ use crate::resource::{Column, Endpoint, NodeInfo, Removal, Resource, Strategy, S
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// The entry of `spec.finalizers` that the controller removes when the namespace is empty.
 pub(crate) const CONTENT_FINALIZER: &str = "kubernetes";
-/// The endpoint of the subresource `finalize`, which alone may change `spec.finalizers`.
-const FINALIZE: Endpoint = Endpoint::Resize;
-
 /// Namespaces.
 pub static NAMESPACES: Resource = Resource {
     short_names: &["ns"],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
     subresources: &[
-        Subresource { name: "finalize", door: FINALIZE, kind: None, verbs: &["update"] },
+        Subresource { name: "finalize", endpoint: Endpoint::Finalize, kind: None, verbs: &["update"] },
         Subresource::STATUS,
     ],
     strategy: Strategy {
@@ -44,7 +40,7 @@ pub static NAMESPACES: Resource = Resource {
         },
         prepare_update: |old, new, endpoint| {
             new["spec"] = match items(&new["spec"]["finalizers"]) {
-                _ if endpoint != FINALIZE => old["spec"].clone(),
+                _ if endpoint != Endpoint::Finalize => old["spec"].clone(),
                 [] => json!({}),
                 finalizers => json!({"finalizers": finalizers}),
             };

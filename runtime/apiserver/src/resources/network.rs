@@ -1,8 +1,7 @@
 //! Building blocks that the definitions of Services, endpoints and network policies share.
 
-pub(crate) use husk_api::internal::json::items;
-use husk_api::internal::view;
-use husk_api::{from_json, network_warnings};
+pub(crate) use husk_api::json::items;
+use husk_api::{from_json, network_warnings, view};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

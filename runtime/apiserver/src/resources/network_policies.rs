@@ -1,7 +1,6 @@
 //! Definition of the `networkpolicies` resource for the generic request handlers.
 
-use husk_api::default_network_policy;
-use husk_api::internal::view;
+use husk_api::{default_network_policy, view};
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde_json::Value;

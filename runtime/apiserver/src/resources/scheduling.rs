@@ -1,7 +1,6 @@
 //! Definitions of the `priorityclasses`, `runtimeclasses`, `podgroups` and `compositepodgroups` resources.
 
-use husk_api::internal::view;
-use husk_api::scheduling;
+use husk_api::{scheduling, view};
 use jiff::Timestamp;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::api::scheduling::v1::PriorityClass;

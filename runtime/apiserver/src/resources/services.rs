@@ -1,7 +1,6 @@
 //! Definition of the `services` resource for the generic request handlers.
 
-use husk_api::internal::view;
-use husk_api::{from_json, prepare_service};
+use husk_api::{from_json, prepare_service, view};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};

@@ -1,8 +1,7 @@
 //! Definitions of the resources `persistentvolumeclaims`, `persistentvolumes` and `storageclasses`.
 
-use husk_api::internal::view;
 use husk_api::storage::{self, PersistentVolume};
-use husk_api::{FieldError, ObjectRules as _};
+use husk_api::{FieldError, ObjectRules as _, view};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -118,7 +117,7 @@ fn read_claim(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn default_claim(claim: &mut Value) {
-    let Some(defaulted) = husk_api::internal::default_claim_json(claim) else { return };
+    let Some(defaulted) = husk_api::default_claim_json(claim) else { return };
     *claim = defaulted;
     let spec = &mut claim["spec"];
     if spec["volumeName"] == "" {

@@ -4,9 +4,8 @@
 //! has generic ones that decode by the schema and validate by the kind's rules, no-ops for the steps that a kind
 //! does not need, and JSON helpers for strategies and table rows.
 
-use husk_api::internal::schema::Struct;
-use husk_api::internal::{normalize, view};
-use husk_api::{DecodeError, ErrorKind, FieldError, ObjectRules};
+use husk_api::schema::Struct;
+use husk_api::{DecodeError, ErrorKind, FieldError, ObjectRules, normalize, view};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Object, Scan, Shared, StorageError, load_blocking, parsed};
+use super::{Object, StorageError, load_blocking};
 
 type Load = dyn Fn(usize) -> Result<Object, StorageError> + Send + Sync;
 
@@ -36,15 +36,10 @@ impl Snapshot {
         self.collect()
     }
 
-    /// Returns a scan that parses each remaining object.
-    pub fn into_scan(self) -> Scan {
-        Scan::new(self.revision, self.map(|object| object.map(parsed)))
-    }
-
     /// Returns a snapshot that converts each object when it is loaded.
-    pub(crate) fn converted(self, convert: fn(Shared) -> Shared) -> Self {
+    pub(crate) fn converted(self, convert: impl Fn(Object) -> Object + Send + Sync + 'static) -> Self {
         let Self { revision, remaining, load, finish } = self;
-        let load = move |index| load(index).map(|object| Object::from_value(&convert(parsed(object))));
+        let load = move |index| load(index).map(&convert);
         Self { revision, remaining, load: Arc::new(load), finish }
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use husk_api::internal::json::ZERO_TIME;
+use husk_api::json::ZERO_TIME;
 use husk_core::quantity::Quantity;
 use serde_json::{Map, Value};
 

@@ -6,8 +6,8 @@ mod canonical;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use husk_api::internal::schema::{Container, Item, PatchStrategy};
-use husk_api::internal::schema::{Field, Presence, Rule, Struct};
+pub(crate) use husk_api::schema::{Container, Item, PatchStrategy};
+use husk_api::schema::{Field, Presence, Rule, Struct};
 
 use crate::resource::{ListMerge, Resource};
 

@@ -165,7 +165,7 @@ async fn mirroring_of_many_addresses_and_ports() {
 
 #[tokio::test]
 async fn reading_and_serving_an_object_builds_no_tree() {
-    let objects = husk_apiserver::Objects::new(std::sync::Arc::new(husk_apiserver::PackedMemory::default()));
+    let objects = husk_apiserver::Objects::new(std::sync::Arc::new(husk_apiserver::Memory::default()));
     let key = husk_apiserver::POD_TEMPLATES.key("default", "t");
     objects.insert(&key, template(1000, "1")).await.expect("stored");
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{
-    EventTimes, Expected, Key, Memory, Page, RESOURCES, Resource, Scope, Shared, Storage, StorageError, Watch,
+    EventTimes, Expected, Key, Memory, Object, RESOURCES, Resource, Scope, Snapshot, Storage, StorageError, Watch,
 };
 use husk_core::event::{Event, EventKind};
 use husk_test_support::async_wait::{until, within};
@@ -161,25 +161,25 @@ impl Storage for SlowDeletions {
         self.0.revision()
     }
 
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        self.0.get(key).await
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        self.0.read(key).await
     }
 
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        self.0.list(scope, after).await
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
+        self.0.snapshot(scope, after).await
     }
 
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
-        self.0.put(key, expected, object).await
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
+        self.0.write(key, expected, object).await
     }
 
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
         self.1.acquire().await.expect("open").forget();
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(20)).await;
         tokio::time::resume();
 
-        self.0.delete(key, revision).await
+        self.0.erase(key, revision).await
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {

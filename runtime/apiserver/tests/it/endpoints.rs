@@ -54,8 +54,8 @@ fn web() -> Value {
 async fn report_addresses(objects: &Objects, addresses: &[&str]) {
     let addresses: Vec<_> = addresses.iter().map(|address| address.parse().expect("an address")).collect();
     let report = NodeReport { name: NODE.into(), ..NodeReport::default() };
-    let mut options = husk_apiserver::NodeReportOptions::default();
-    options.addresses = &addresses;
+    let options =
+        husk_apiserver::NodeReportOptions { addresses: &addresses, ..husk_apiserver::NodeReportOptions::default() };
     objects.report_node_with_options(&report, options).await.expect("stored");
 }
 

@@ -65,7 +65,7 @@ impl Processes {
         let mut changes = changes.expect("a watch");
         let mut stop_senders: HashMap<String, watch::Sender<Option<i64>>> = HashMap::new();
         loop {
-            let change = changes.next().await.expect("a change");
+            let change = changes.next_update().await.expect("a change").into_change().expect("readable");
             let pod = change.after.clone().or_else(|| change.before.clone()).expect("a pod");
             let uid = uid(&pod).to_owned();
             let is_gone = change.after.is_none();

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use husk_agent::internal::DaemonSettings;
-use husk_confine::internal::{Capability, Writable, confine_agent, is_board};
-use husk_util::internal::parent_dir;
+use husk_agent::DaemonConfig;
+use husk_confine::{Capability, Writable, confine_agent, is_board};
+use husk_util::parent_dir;
 
 /// The flags of `husk agent` for its second boundary.
 #[derive(Args, Clone)]
@@ -23,20 +23,19 @@ pub(super) struct Confinement {
 
 impl Confinement {
     /// Applies the limits. No other thread may exist yet.
-    pub(super) fn apply(&self, settings: &DaemonSettings) {
+    pub(super) fn apply(&self, config: &DaemonConfig) {
         if !self.confine {
             return;
         }
 
-        let allowed = settings.writable_host_paths();
-        let writable = allowed.map_or(Writable::Everything, |dirs| Writable::Only(own_dirs(settings, dirs)));
+        let allowed = config.writable_host_paths();
+        let writable = allowed.map_or(Writable::Everything, |dirs| Writable::Only(own_dirs(config, dirs)));
         let own = std::env::current_exe().ok();
         // A rule cannot name a file in a slot that is not mounted yet.
-        let compiler =
-            husk_engine::internal::installed_compiler().map(|path| if path.exists() { path } else { "/".into() });
+        let compiler = husk_engine::installed_compiler().map(|path| if path.exists() { path } else { "/".into() });
         let programs = Vec::from_iter(own.into_iter().chain(compiler));
         let extra = [
-            settings.file.husk.devices.has_can_buses().then_some(Capability::NetAdmin),
+            config.file.husk.devices.has_can_buses().then_some(Capability::NetAdmin),
             is_board().then_some(Capability::SysTime),
         ];
 
@@ -47,17 +46,15 @@ impl Confinement {
 }
 
 /// Returns the directories that the agent writes to. It creates them, because a rule needs its directory to exist.
-fn own_dirs(settings: &DaemonSettings, volumes: Vec<PathBuf>) -> Vec<PathBuf> {
-    let config = &settings.config;
+fn own_dirs(config: &DaemonConfig, volumes: Vec<PathBuf>) -> Vec<PathBuf> {
     let files = std::iter::once(&config.socket);
     #[cfg(feature = "cluster")]
-    let files = files.chain(settings.cluster.iter().flat_map(|cluster| &cluster.settings.kubeconfig));
+    let files = files.chain(config.cluster.iter().flat_map(|cluster| &cluster.settings.kubeconfig));
 
     let parents = files.map(|file| parent_dir(file).to_owned());
-    let private =
-        [Some(config.node.data_dir.clone()), config.node.cache_dir.clone(), husk_node::internal::memory_volumes_dir()]
-            .into_iter()
-            .flatten();
+    let private = [Some(config.node.data_dir.clone()), config.node.cache_dir.clone(), husk_node::memory_volumes_dir()]
+        .into_iter()
+        .flatten();
     let created: Vec<_> =
         private.map(|dir| (dir, 0o700)).chain(parents.chain(volumes).map(|dir| (dir, 0o755))).collect();
     for (dir, mode) in &created {

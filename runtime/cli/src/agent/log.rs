@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use husk_util::internal::recent_log;
+use husk_util::recent_log;
 
 /// Writes to standard error, and keeps the end for the cluster's administrators.
 pub(super) struct LogWriter;

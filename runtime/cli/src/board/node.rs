@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use husk_images::bundle::{PrivateKey, PublicKey};
-use husk_mcu_host::internal::{
-    CodeKind, Provision, board_of_model, firmware_update, node_image, read_file, sign_module_for,
-};
+use husk_mcu_host::{CodeKind, Provision, board_of_model, firmware_update, node_image, read_file, sign_module_for};
 use husk_mcu_wire::{BOARDS, Board};
 use husk_update::Version;
 

@@ -11,7 +11,7 @@ use husk_api::manifest::{Audience, Classes, Entry};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust, Version};
-use husk_util::internal::parent_dir;
+use husk_util::parent_dir;
 
 use super::cross::{compile, compile_with_husk_fuel};
 use super::paths::{PathImages, file_name};
@@ -145,7 +145,7 @@ impl Build {
         for file in &files {
             let mut read = manifest::reader(Audience::Agent).read(&file.text, &file.name);
             warnings.extend(read.all_warnings());
-            warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file.name));
+            warnings.extend(husk_api::warnings::blocked_rollouts(&read, &file.name));
 
             let base = parent_dir(Path::new(&file.name));
             let names = read.entries.iter().flat_map(Entry::images);
@@ -202,7 +202,7 @@ impl Build {
         (options.added, options.version) = (&self.added, self.version.as_ref());
         options.husk_fuel = (self.fuel_counter != Some(Counter::Wasmtime)).then_some(&compile_with_husk_fuel);
         options.husk_fuel_only = self.fuel_counter == Some(Counter::Husk);
-        let bundle = match bundle::build_with_options(plan, &options, &self.output) {
+        let bundle = match bundle::build(plan, &options, &self.output) {
             Ok(bundle) => bundle,
             Err(BundleError::Pods(mut problems)) => {
                 for problem in &mut problems {
@@ -253,8 +253,7 @@ impl Build {
         let native = self.native(&images)?;
         let (is_wanted, mut report) =
             (|it: &[u8]| native.is_wanted(it), |it: &[u8], result: &_| native.report(it, result));
-        let mut built =
-            husk_mcu_host::internal::build_with_native(board, name, files, &images, &is_wanted, &mut report)?;
+        let mut built = husk_mcu_host::build(board, name, files, &images, &is_wanted, &mut report)?;
         if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
         if built.errors.is_empty() {
             // A gateway uses the same builder for the pods that it has, so that does not look for mistakes.

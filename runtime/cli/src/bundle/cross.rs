@@ -3,8 +3,8 @@
 use husk_engine::{Metering, Target};
 
 #[cfg(feature = "cross")]
-fn compiler() -> husk_engine::internal::CrossCompiler {
-    use husk_engine::internal::CrossCompiler;
+fn compiler() -> husk_engine::CrossCompiler {
+    use husk_engine::CrossCompiler;
 
     use crate::cache_dir::{VARIABLE, default_cache_dir};
 

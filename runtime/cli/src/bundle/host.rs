@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use husk_images::internal::{Effect, Order, Release, Report};
+use husk_images::Order;
+use husk_images::bundle::{Effect, Release, Report};
 
 use crate::client::bundles::ImportOptions;
 use crate::client::failure::Failure;

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use husk_images::internal::{Effect, Order, Report};
+use husk_images::Order;
+use husk_images::bundle::{Effect, Report};
 
 use super::host::{Error, Host, HostArgs};
 use super::text::count;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use husk_api::static_pod::BUNDLE_PREFIX;
-use husk_images::internal::Release;
+use husk_images::bundle::Release;
 use jiff::Timestamp;
 
 use super::host::HostArgs;

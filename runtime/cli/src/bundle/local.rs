@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use husk_apiserver::ManifestKinds;
-use husk_images::StoreError;
-use husk_images::bundle::{BundleError, BundleHeader, Trust, installed};
-use husk_images::internal::{Effect, Installer, ObjectId, Order, Outcome, Release, Report, SavedStatus};
+use husk_images::bundle::{
+    BundleError, BundleHeader, Effect, Installer, ObjectId, Outcome, Release, Report, SavedStatus, Trust, installed,
+};
+use husk_images::{Order, StoreError};
 
 use super::host::{Error, Host};
 use super::node::Settings;

@@ -8,9 +8,9 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use husk_images::Digest;
 use husk_images::bundle::{PrivateKey, Trust};
-use husk_mcu_host::internal::{Declarations, read_file, with_signing_time};
+use husk_mcu_host::{Declarations, read_file, with_signing_time};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 use jiff::Timestamp;
 
 /// Maximum size of a file in bytes. Larger than any board's flash.
@@ -24,7 +24,7 @@ pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
-    husk_util::internal::read_file_limited(path, MAX_FILE_SIZE).with_context(|| path.display().to_string())
+    husk_util::read_file_limited(path, MAX_FILE_SIZE).with_context(|| path.display().to_string())
 }
 
 /// Reads the file of `--devices`.

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use husk_engine::ENGINE_VERSION;
-use husk_images::bundle::{Bundle, BundleError, PrivateKey, Trust};
-use husk_images::internal::{Compilers, migrate};
+use husk_images::bundle::{Bundle, BundleError, Compilers, PrivateKey, Trust, migrate};
 
 use super::cross;
 use super::native::Native;
@@ -94,7 +93,7 @@ fn migrate_mcu(bytes: &[u8], key: Option<&PrivateKey>) -> Result<Vec<u8>> {
     }
 
     let mut migrated =
-        husk_mcu_host::internal::migrate(bytes, &mut |module, result| Native::everything().report(module, result))?;
+        husk_mcu_host::migrate(bytes, &mut |module, result| Native::everything().report(module, result))?;
     if let Some(key) = key {
         super::mcu::add_signature(&mut migrated, key);
     }

@@ -30,7 +30,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use husk_images::internal::Order;
+use husk_images::Order;
 
 #[cfg(feature = "tools")]
 pub(crate) use self::build::Build;

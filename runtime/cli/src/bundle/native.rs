@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use husk_engine::{Image, Target};
-use husk_images::internal::digest;
 use husk_images::{Digest, ImageTable};
 use husk_native::{Cpu, Translation};
 
@@ -38,7 +37,7 @@ impl Native {
         for name in names.unwrap_or_default() {
             let path = images.resolve(name, base).map_err(|error| anyhow!(error)).context("--native")?;
             for (file, _) in Image::open(path).context("--native")?.module_files() {
-                modules.insert(digest(&Image::read_module(file)?), name.clone());
+                modules.insert(Digest::of(&Image::read_module(file)?), name.clone());
             }
         }
 
@@ -59,7 +58,7 @@ impl Native {
         match &self.selection {
             Selection::Nothing => false,
             Selection::Everything => true,
-            Selection::Modules(modules) => modules.contains_key(&digest(module)),
+            Selection::Modules(modules) => modules.contains_key(&Digest::of(module)),
         }
     }
 
@@ -75,7 +74,7 @@ impl Native {
     }
 
     pub(super) fn report(&self, module: &[u8], translation: &Translation) {
-        let id = digest(module);
+        let id = Digest::of(module);
         let name = match &self.selection {
             Selection::Modules(modules) => modules.get(&id).cloned(),
             Selection::Nothing | Selection::Everything => None,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use husk_api::Problem;
 use husk_api::manifest::Entry;
 use husk_images::ImageTable;
-use husk_util::internal::parent_dir;
+use husk_util::parent_dir;
 use serde_json::Value;
 
 use crate::manifest;

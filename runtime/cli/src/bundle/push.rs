@@ -5,9 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use husk_images::Reference;
 use husk_images::bundle::Bundle;
-use husk_images::internal::push_with_access;
+use husk_images::{Reference, push};
 
 use crate::image::pull::RegistryArgs;
 use crate::out::{err, out};
@@ -49,7 +48,7 @@ impl Push {
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
         let access = self.registry.access()?;
         for name in &names {
-            let pushed = push_with_access(&bundle, name, &registries, &keys, &self.delta_from, &access)?;
+            let pushed = push(&bundle, name, &registries, &keys, &self.delta_from, &access)?;
             pushed.warning.iter().for_each(|warning| err(format_args!("{}: {warning}", style::yellow("warning"))));
             out(format_args!("pushed {name} {}", pushed.digest));
         }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use husk_images::internal::Order;
+use husk_images::Order;
 
 use super::host::HostArgs;
 use super::wait::WaitArgs;

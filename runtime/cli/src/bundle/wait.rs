@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use husk_images::Digest;
-use husk_images::internal::{Order, Release, ReleaseState};
+use husk_images::bundle::{Release, ReleaseState};
+use husk_images::{Digest, Order};
 
 use super::host::{Error, Host};
 use crate::client::duration::DurationArg;

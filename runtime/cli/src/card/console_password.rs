@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use anyhow::{Result, ensure};
-use husk_util::internal::text::{base64, hex};
+use husk_util::text::{base64, hex};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use ring::pbkdf2;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use husk_api::internal::{Ambiguity, Spelling};
-use husk_card::internal::OverlayEntry;
-use husk_util::internal::{parent_dir, read_file_limited};
+use husk_api::{Ambiguity, Spelling};
+use husk_card::OverlayEntry;
+use husk_util::{parent_dir, read_file_limited};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -87,7 +87,7 @@ impl Description {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let bytes = read_file_limited(path, MAX_SIZE)?;
         let text = husk_api::decode_text(&bytes).map_err(|error| anyhow!("the file {error}"))?;
-        let mut settings = husk_api::internal::parse_board_settings(&text)?;
+        let mut settings = husk_api::parse_board_settings(&text)?;
 
         let mut take = |name: &str| settings.json_mut().as_object_mut()?.remove(name);
         let board = BOARD_FIELDS.into_iter().filter_map(|name| Some((name.to_owned(), take(name)?))).collect();

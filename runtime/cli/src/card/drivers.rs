@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use husk_card::internal::{DeviceTree, Drivers, Kit, Loader, Modules, SystemOptions, parts};
+use husk_card::{DeviceTree, Drivers, Kit, Loader, Modules, SystemOptions, parts};
 
 /// Adds the kernel option with which init loads the modules of `kernel.load`.
 pub(super) fn load_by_name(names: &[String], kit: &Kit, options: &mut SystemOptions) -> Result<()> {

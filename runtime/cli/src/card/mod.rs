@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use husk_card::internal::{CardOptions, Kit, System, VendorLoader, read_file, write_card};
+use husk_card::{CardOptions, Kit, System, VendorLoader, read_file, write_card};
 use husk_images::bundle::PrivateKey;
 use husk_update::{EXTENSION, UpdateSpec, write_update};
 
@@ -202,7 +202,7 @@ impl Build {
     }
 }
 
-fn card_options(description: &Description, settings: husk_card::internal::Files) -> Result<CardOptions> {
+fn card_options(description: &Description, settings: husk_card::Files) -> Result<CardOptions> {
     let read = |loader: &description::VendorLoader| {
         Ok(VendorLoader { offset: loader.offset, content: read_file(&loader.file)? })
     };

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_card::internal::{Error, Signer, read_file, signed_public_key};
-use husk_update::internal::RecoverySecret;
-use husk_util::internal::pem;
+use husk_card::{Error, Signer, read_file, signed_public_key};
+use husk_update::RecoverySecret;
+use husk_util::pem;
 use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 

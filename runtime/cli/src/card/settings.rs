@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use husk_card::internal::{Files, Kit, Loader, parts, read_file, read_tree};
+use husk_card::{Files, Kit, Loader, parts, read_file, read_tree};
 use husk_images::bundle::{Bundle, PrivateKey, PublicKey, Trust, sign_with};
-use husk_util::internal::pem;
+use husk_util::pem;
 use serde_json::{Value, json};
 
 use super::description::{Description, check_file_spelling, parse_config};
@@ -133,7 +133,7 @@ fn add_nodes(files: &mut Files, dir: &Path, description: &Description) -> Result
 /// Checks the files of one node, and merges its configuration into the shared one, which it replaces on the disk.
 fn complete_node(own: &mut Files, shared: &Files, description: &Description) -> Result<()> {
     #[cfg(target_os = "linux")]
-    husk_init::internal::check_board_settings(&own["board.yaml"]).map_err(anyhow::Error::msg).context("board.yaml")?;
+    husk_init::check_board_settings(&own["board.yaml"]).map_err(anyhow::Error::msg).context("board.yaml")?;
 
     let Some(content) = own.get_mut(CONFIG) else { return Ok(()) };
     ensure!(description.secure_boot.is_none(), "a verified board has {CONFIG} in its signed system; remove the file");
@@ -167,7 +167,7 @@ fn board(fields: &serde_json::Map<String, Value>) -> Result<Vec<u8>> {
     let content = serde_saphyr::to_string(fields)?.into_bytes();
     // Elsewhere, the board checks the file, and leaves a report.
     #[cfg(target_os = "linux")]
-    husk_init::internal::check_board_settings(&content).map_err(|error| anyhow::anyhow!(without_line(&error)))?;
+    husk_init::check_board_settings(&content).map_err(|error| anyhow::anyhow!(without_line(&error)))?;
     Ok(content)
 }
 

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use husk_card::internal::{
-    Files, Kit, Loader, Modules, Overlays, SystemOptions, VendorKernel, parts, read_file, read_tree,
-};
-use husk_update::internal::RECOVERY_PUBLIC_KEY;
+use husk_card::{Files, Kit, Loader, Modules, Overlays, SystemOptions, VendorKernel, parts, read_file, read_tree};
+use husk_update::RECOVERY_PUBLIC_KEY;
 
 use super::description::{Description, Kernel};
 use super::secure_boot;

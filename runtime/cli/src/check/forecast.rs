@@ -39,7 +39,7 @@ pub(super) fn warnings(manifest: &Manifest, path: &Path) -> Vec<Problem> {
 #[cfg(target_os = "linux")]
 fn invalid_annotations(entry: &Entry, file: &str) -> Vec<Problem> {
     let prefix = template_path(entry.kind).map(|path| format!("{path}.")).unwrap_or_default();
-    let errors = entry.pod.iter().flat_map(husk_node::internal::annotation_errors);
+    let errors = entry.pod.iter().flat_map(husk_node::annotation_errors);
 
     let problems = errors.map(|error| {
         let message = format!("the pod cannot start: {}", error.message);

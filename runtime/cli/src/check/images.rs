@@ -5,8 +5,7 @@ use std::path::Path;
 
 use husk_api::Problem;
 use husk_api::manifest::Manifest;
-use husk_engine::Image;
-use husk_engine::internal::check_runnable;
+use husk_engine::{Image, check_runnable};
 use husk_images::{Digest, ImageStore, ImageTable};
 
 use super::maps::{self, Program};

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use husk_api::Problem;
 use husk_api::manifest::{Manifest, template_path};
-use husk_engine::internal::check_runnable;
-use husk_engine::{Image, ImageError, check_support};
+use husk_engine::{Image, ImageError, check_runnable, check_support};
 use husk_images::{ImageTable, ResolveError};
 
 /// The problems of the images of a manifest.

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::Problem;
-use husk_api::internal::{nearest, view};
 use husk_api::manifest::{Entry, Manifest};
+use husk_api::{Problem, nearest, view};
 use serde_json::json;
 
 use crate::references::references;

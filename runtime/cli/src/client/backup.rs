@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use husk_agent::internal::{BackupSummary, ClaimData, verify_backup};
+use husk_agent::{BackupSummary, ClaimData, verify_backup};
 use serde_json::Value;
 
 use self::output::{Output, set_aside};

@@ -5,7 +5,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use husk_images::internal::{ObjectId, Order, Owner};
+use husk_images::Order;
+use husk_images::bundle::{ObjectId, Owner};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;

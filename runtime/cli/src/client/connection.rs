@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt, Full};
 use husk_apiserver::Payload;
-use husk_util::internal::http_client::{Stream, erase, start_http1};
+use husk_util::http_client::{Stream, erase, start_http1};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, WARNING};
@@ -235,7 +235,7 @@ impl Agent {
         file: &str,
         mut request: Request<Payload>,
     ) -> Result<Response<Incoming>, Failure> {
-        let credentials = husk_cluster::internal::run_plugin(credentials).await.map_err(Failure::other)?;
+        let credentials = husk_cluster::run_plugin(credentials).await.map_err(Failure::other)?;
         if let Some(token) = &credentials.token {
             let value = hyper::header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::other)?;
             request.headers_mut().insert(hyper::header::AUTHORIZATION, value);
@@ -273,7 +273,7 @@ impl Agent {
         let response = self.open(api_request).await?;
         let code = response.status().as_u16();
         let bytes = response.into_body().collect().await.map_err(Failure::other)?.to_bytes();
-        Ok((code, husk_api::internal::deep_json::parse(&bytes).map_err(Failure::other)?))
+        Ok((code, husk_api::deep_json::parse(&bytes).map_err(Failure::other)?))
     }
 
     /// Sends a request and returns the JSON body.

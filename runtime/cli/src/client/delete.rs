@@ -1,8 +1,8 @@
 //! `husk delete`: deletes objects. Pods terminate within their grace period.
 
 use clap::Args;
-use husk_api::internal::view;
 use husk_api::static_pod::FILE_ANNOTATION;
+use husk_api::view;
 use serde_json::{Value, json};
 
 use super::connection::{Agent, ApiRequest, Connection};

@@ -89,7 +89,7 @@ impl Files {
             }
             #[cfg(feature = "tools")]
             if validate {
-                warnings.extend(husk_api::internal::warnings::blocked_rollouts(&read, &file));
+                warnings.extend(husk_api::warnings::blocked_rollouts(&read, &file));
             }
 
             let first = objects.len();

@@ -9,7 +9,7 @@ mod store;
 use std::collections::BTreeMap;
 
 use husk_api::manifest::template_path;
-use husk_images::internal::MODULES_ANNOTATION;
+use husk_api::modules::MODULES_ANNOTATION;
 use serde_json::Value;
 
 use self::store::has_image_paths;

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
-pub(crate) use husk_api::internal::json::{name as name_of, text};
+pub(crate) use husk_api::json::{name as name_of, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-pub(crate) use husk_util::internal::percent_encode as encoded;
+pub(crate) use husk_util::percent_encode as encoded;
 
 /// A query string, as a list of key-value pairs.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) use husk_api::internal::json::items;
+pub(crate) use husk_api::json::items;
 use serde_json::Value;
 
 use super::connection::{Agent, ApiRequest};

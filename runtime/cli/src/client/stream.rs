@@ -87,7 +87,7 @@ impl Watch {
     /// Returns the next event, or `None` when the server ends the watch.
     pub(crate) async fn next(&mut self) -> Result<Option<(WatchEventType, Value)>, Failure> {
         let Some(line) = self.0.next().await? else { return Ok(None) };
-        let mut event = husk_api::internal::deep_json::parse(&line).map_err(Failure::other)?;
+        let mut event = husk_api::deep_json::parse(&line).map_err(Failure::other)?;
         let event_type = match event["type"].as_str() {
             Some("ADDED") => WatchEventType::Added,
             Some("MODIFIED") => WatchEventType::Modified,

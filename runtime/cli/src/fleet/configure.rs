@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use husk_agent::internal::{settings_annotations, settings_fields, settings_secret};
+use husk_agent::{settings_annotations, settings_fields, settings_secret};
 use husk_api::replica::{SETTINGS, SETTINGS_ATTEMPT, SETTINGS_NAMESPACE};
 use husk_cluster::Client;
-use husk_images::internal::{Document, MAX_DOCUMENT_BYTES};
+use husk_images::bundle::{Document, MAX_DOCUMENT_BYTES};
 use serde_json::{Value, json};
 
 use super::node::Node;
@@ -43,8 +43,8 @@ struct Published {
 impl Configure {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
         let path = self.file.display();
-        let bytes = husk_util::internal::read_file_limited(&self.file, MAX_DOCUMENT_BYTES as u64)
-            .with_context(|| path.to_string())?;
+        let bytes =
+            husk_util::read_file_limited(&self.file, MAX_DOCUMENT_BYTES as u64).with_context(|| path.to_string())?;
         let file = husk_api::decode_text(&bytes).map_err(|error| anyhow::anyhow!("{path}: the file {error}"))?;
         let document = Document::peek(file.as_bytes()).with_context(|| path.to_string())?;
 

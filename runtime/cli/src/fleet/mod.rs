@@ -109,7 +109,7 @@ impl Fleet {
             Verb::Reboot { node } => restart(&node, "reboot").await,
             Verb::Log { node, system } => {
                 let path = proxy_path(&node, if system { "logs/system" } else { "logs/agent" });
-                let log = husk_cluster::internal::get_bytes(&client()?, &path).await;
+                let log = husk_cluster::get_bytes(&client()?, &path).await;
                 let log = log.with_context(|| format!("cannot read the log of node {node}"))?;
                 let text: String = String::from_utf8_lossy(&log).lines().map(|line| printable(line) + "\n").collect();
                 // A reader such as `head` may have had enough.

@@ -1,10 +1,10 @@
 //! A Node of the cluster, as `husk fleet` reads it.
 
 use clap::Args;
-use husk_api::internal::trial::HELD_PODS;
-use husk_api::internal::view;
 use husk_api::replica::DEVICE;
 use husk_api::system_update::STATUS;
+use husk_api::trial::HELD_PODS;
+use husk_api::view;
 use husk_cluster::{Client, Error, encode};
 use husk_update::{Status, Version};
 use serde::Serialize;
@@ -155,7 +155,7 @@ impl Node {
 
     /// Returns the node after a merge patch.
     pub(super) fn with(mut self, patch: &Value) -> Self {
-        husk_api::internal::json::merge_patch(&mut self.json, patch);
+        husk_api::json::merge_patch(&mut self.json, patch);
         Self::new(self.json)
     }
 }

@@ -1,8 +1,8 @@
 //! A pod of the cluster, as `husk fleet` reads it.
 
-use husk_api::internal::health::Observation;
-use husk_api::internal::trial::{self, COMPARING, CONDITION, VARIABLES_CONDITION, WORKING_CONDITION};
-use husk_api::internal::view;
+use husk_api::health::Observation;
+use husk_api::trial::{COMPARING, CONDITION, VARIABLES_CONDITION, WORKING_CONDITION};
+use husk_api::{trial, view};
 use husk_release::{State, Task};
 use serde_json::Value;
 
@@ -269,7 +269,7 @@ impl Pod {
 
     /// Returns the pod after a merge patch.
     pub(super) fn with(mut self, patch: &Value) -> Self {
-        husk_api::internal::json::merge_patch(&mut self.json, patch);
+        husk_api::json::merge_patch(&mut self.json, patch);
         Self::new(self.json)
     }
 }

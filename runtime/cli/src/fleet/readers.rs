@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::internal::json::{items, text};
+use husk_api::json::{items, text};
 use husk_api::replica::SETTINGS_NAMESPACE;
 use husk_cluster::{Client, Error, Patch};
 use serde_json::{Value, json};

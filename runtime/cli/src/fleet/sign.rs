@@ -5,11 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
-use husk_api::internal::Spelling;
+use husk_api::Spelling;
 use husk_cluster::Server;
-use husk_images::bundle::PrivateKey;
-use husk_images::internal::{Document, Extension, MAX_DOCUMENT_BYTES};
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited};
+use husk_images::bundle::{Document, Extension, MAX_DOCUMENT_BYTES, PrivateKey};
+use husk_util::{Durability, FileMode, Replacement, parent_dir, read_file_limited};
 use serde::Deserialize;
 
 use crate::out::out;
@@ -126,10 +125,10 @@ fn describe(path: &Path) -> Result<Document> {
     // Other systems lack the agent's code. There, the nodes report an invalid setting.
     #[cfg(target_os = "linux")]
     {
-        let board = document.board.as_deref().map(|text| husk_init::internal::check_board_settings(text.as_bytes()));
+        let board = document.board.as_deref().map(|text| husk_init::check_board_settings(text.as_bytes()));
         board.transpose().map_err(|cause| anyhow!("board: {cause}"))?;
         if let Some(text) = &document.configuration {
-            husk_agent::internal::check_overrides(text).map_err(|cause| anyhow!(cause))?;
+            husk_agent::check_overrides(text).map_err(|cause| anyhow!(cause))?;
             // A field may be valid only together with one of the node's own file.
             if let Err(error @ husk_agent::InvalidConfiguration::Decode(_)) = husk_agent::Configuration::from_yaml(text)
             {

@@ -180,8 +180,8 @@ fn problems(node: &Node) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use husk_api::internal::trial::HELD_PODS;
     use husk_api::replica::DEVICE;
+    use husk_api::trial::HELD_PODS;
     use serde_json::{Value, json};
 
     use super::*;

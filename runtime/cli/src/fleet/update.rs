@@ -159,5 +159,5 @@ fn fingerprint(node: &Node) -> String {
 }
 
 fn short_digest(text: &str) -> String {
-    husk_images::internal::digest(text.as_bytes()).hex()[..16].to_owned()
+    husk_images::Digest::of(text.as_bytes()).hex()[..16].to_owned()
 }

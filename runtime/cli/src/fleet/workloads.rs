@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::trial;
+use husk_api::trial;
 use husk_cluster::{Client, Error};
 use serde::Serialize;
 use serde_json::Value;
@@ -261,7 +261,7 @@ fn short_name(image: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use husk_api::internal::trial::HELD_PODS;
+    use husk_api::trial::HELD_PODS;
     use serde_json::json;
 
     use super::*;

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use husk_images::bundle::trusted_keys;
-use husk_images::internal::RegistryAccess;
-use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
+use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryAccess, RegistryConfig};
 
 use crate::cells::bytes;
 use crate::out::{err, out};
@@ -56,7 +55,7 @@ impl Pull {
         let access = self.registry.access()?;
         let data_dir = store.folder().parent().unwrap_or(store.folder());
         let own = trusted_keys(self.registry.configuration()?.trusted_keys.as_deref(), data_dir);
-        let trusted = husk_images::internal::managed_keys_or(own, data_dir);
+        let trusted = husk_images::managed_keys_or(own, data_dir);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
             match Self::pull_one(store, name, &registries, &keys, &access, &trusted) {
@@ -81,7 +80,7 @@ impl Pull {
         access: &RegistryAccess,
         trusted: &[PathBuf],
     ) -> Result<Imported> {
-        let pull = husk_images::Pull::with_access(store, name, registries, keys, access)?.with_trusted_keys(trusted);
+        let pull = husk_images::Pull::new(store, name, registries, keys, access)?.with_trusted_keys(trusted);
         let mut progress_line = ProgressLine::new(name);
         let mut progress = |progress| progress_line.progress(progress);
         let pulled = match puller() {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use husk_api::Problem;
-use husk_images::internal::Omitted;
+use husk_images::Omitted;
 
 use super::file_problem;
 

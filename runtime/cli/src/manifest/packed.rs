@@ -49,7 +49,7 @@ impl Packed {
         File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).ok()?;
 
         // Only the name identifies an archive that is compressed, or that ends within its first header.
-        Self::from_head(&head).or(husk_images::internal::archive_stem(path).map(|_| Self::Layout))
+        Self::from_head(&head).or(husk_images::archive_stem(path).map(|_| Self::Layout))
     }
 
     /// Returns the error for a subcommand that cannot use this input. `remedy` applies to a bundle for Linux.

@@ -11,7 +11,6 @@ macro_rules! embed {
 
 /// A test fails if a source of the SDK is missing here.
 const FILES: &[(&str, &str)] = embed![
-    "src/compat.rs",
     "src/devices/adc.rs",
     "src/devices/asynch/buses.rs",
     "src/devices/asynch/delay.rs",

@@ -101,7 +101,7 @@ fn remove_abandoned(dir: &Path) {
         }
         let path = entry.path();
         if File::open(&path).is_ok_and(|lock| lock.try_lock().is_ok()) {
-            let _ = husk_engine::remove_tree(&path);
+            let _ = husk_util::remove_tree(&path);
         }
     }
 }

@@ -4,8 +4,8 @@ use husk_api::k8s::{Container, Pod};
 use husk_core::io::Outcome;
 use husk_core::runtime::StopReason;
 use husk_core::signal;
-use husk_engine::internal::{Consumption, has_reached_memory_limit};
-use husk_node::internal::Exit;
+use husk_engine::Consumption;
+use husk_node::Exit;
 
 /// Exit codes with which a shell reports SIGINT and SIGTERM.
 const SIGNAL_CODES: [i32; 2] = [130, 143];
@@ -33,7 +33,7 @@ impl From<&Exit> for Ended {
             outcome: exit.outcome,
             message: exit.message.clone(),
             stopped_for: exit.stopped_for,
-            has_reached_limit: has_reached_memory_limit(&exit.container),
+            has_reached_limit: exit.container.has_reached_memory_limit(),
             consumption: Consumption::from_container(&exit.container),
         }
     }
@@ -103,7 +103,7 @@ pub(super) fn lifetimes(pod: &Pod, owner: Owner) -> Vec<(List, &Container, Lifet
 /// Builders for the tests of this module's users.
 #[cfg(test)]
 pub(super) mod fixtures {
-    use husk_engine::internal::Fuel;
+    use husk_engine::Fuel;
     use serde_json::{Value, json};
 
     use super::*;

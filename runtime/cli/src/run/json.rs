@@ -6,8 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result};
 use husk_api::{WallClockEpoch, status_object};
 use husk_core::event::EventKind;
-use husk_node::ContainerView;
-use husk_node::internal::container_statuses;
+use husk_node::{ContainerView, container_statuses};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

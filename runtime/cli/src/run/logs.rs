@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use husk_engine::Log;
-use husk_engine::internal::{PipeReader, RawLine};
+use husk_engine::{Log, PipeReader, RawLine};
 use tokio::sync::Notify;
 
 use super::reporter::{PodRef, Update};

@@ -28,14 +28,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::{Configuration, LocalNode};
+use husk_agent::Configuration;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
-use husk_engine::EngineError;
-use husk_engine::internal::{Debugging, Profiler};
+use husk_engine::{Debugging, EngineError, Profiler};
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::internal::{Exit, KubeletSettings};
-use husk_node::{Kubelet, KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
+use husk_node::{Exit, Kubelet, KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::data::DataDir;
@@ -203,7 +201,7 @@ impl Run {
     /// Prints the problems of the pods. Returns the exit code if nothing may be started.
     async fn check_pods(
         &self,
-        node: &LocalNode,
+        node: &Kubelet,
         manifests: &mut Manifests,
         interrupts: &mut Interrupts,
     ) -> Option<ExitCode> {
@@ -243,29 +241,28 @@ impl Run {
         file: &Configuration,
         debugging: Debugging,
         exits: UnboundedSender<Exit>,
-    ) -> Result<LocalNode> {
-        let mut settings = KubeletSettings::from(KubeletConfig {
-            data_dir: data.to_owned(),
+    ) -> Result<Kubelet> {
+        let mut config = KubeletConfig {
             cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
             images: ImageTable::new(self.images.clone()),
             images_config: ImagesConfig { compiler: compile::compiler(file), ..ImagesConfig::default() },
             devices: file.husk.devices.peripherals(),
             references,
-            node_name: "husk".into(),
             limits: NodeLimits {
                 crash_loop: BackoffConfig::standard(self.max_container_restart_period.map(|span| span.0)),
                 ..NodeLimits::default()
             },
-        });
-        settings.network = file.network();
-        settings.engine.debugging = Some(debugging);
-        settings.on_exit = Some(Arc::new(move |exit| drop(exits.send(exit))));
+            network: file.network(),
+            debugging: Some(debugging),
+            on_exit: Some(Arc::new(move |exit| drop(exits.send(exit)))),
+            ..KubeletConfig::new(data.to_owned(), "husk")
+        };
 
-        match Kubelet::start_with_settings(settings.clone(), None).map(LocalNode::from) {
+        match Kubelet::start(config.clone(), None) {
             // An unusable cache is not fatal unless the user specified it.
             Err(error @ KubeletError::Engine(EngineError::Cache(_))) if self.cache_dir.is_none() => {
-                settings.engine.config.cache_dir = None;
-                let node = LocalNode::from(Kubelet::start_with_settings(settings, None)?);
+                config.cache_dir = None;
+                let node = Kubelet::start(config, None)?;
                 let warning = style::yellow("warning");
                 err(format_args!(
                     "{warning}: {error}; continuing without a cache, so modules are compiled on each run"
@@ -278,7 +275,7 @@ impl Run {
 
     /// Runs the preflight check. The first compilation takes seconds, so a notice is printed to show that husk is not
     /// stuck.
-    async fn preflight(&self, node: &LocalNode, found: &ManifestPod) -> Vec<PreflightError> {
+    async fn preflight(&self, node: &Kubelet, found: &ManifestPod) -> Vec<PreflightError> {
         let mut preflight = pin!(node.preflight(&found.pod, &found.base));
         tokio::select! {
             errors = &mut preflight => return errors,
@@ -292,7 +289,7 @@ impl Run {
         preflight.await
     }
 
-    fn reporter(&self, node: &LocalNode, pods: &[ManifestPod]) -> Result<Box<dyn Reporter>> {
+    fn reporter(&self, node: &Kubelet, pods: &[ManifestPod]) -> Result<Box<dyn Reporter>> {
         let terminal = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
         let output = match self.output {
             Some(output) => output,
@@ -323,7 +320,7 @@ fn install_references(references: &MemoryReferences, manifests: &mut Manifests, 
 }
 
 /// Stops the node and writes the profile. Returns the exit code of the run.
-async fn shut_down(node: LocalNode, profile: Option<&Profile>, mut outcome: Outcome) -> ExitCode {
+async fn shut_down(node: Kubelet, profile: Option<&Profile>, mut outcome: Outcome) -> ExitCode {
     let stopped = node.shutdown().await.map_err(anyhow::Error::from);
     let written = profile.map_or(Ok(()), |profile| profile.write().map(err));
     for error in [stopped, written].into_iter().filter_map(Result::err) {

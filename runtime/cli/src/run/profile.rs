@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_engine::internal::Profiler;
-use husk_util::internal::{Durability, FileMode, Replacement, StagedFile};
+use husk_engine::Profiler;
+use husk_util::{Durability, FileMode, Replacement, StagedFile};
 use serde::Serialize;
 
 /// The file that `--profile` writes unless it has a value.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use husk_api::k8s::Pod;
 use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
-use husk_engine::internal::RawLine;
+use husk_engine::RawLine;
 use husk_node::ContainerView;
 
 use super::exits::Ended;

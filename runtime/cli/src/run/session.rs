@@ -6,14 +6,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_agent::LocalNode;
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, Phase, PodStatus};
 use husk_node::container::logs::Output;
-use husk_node::internal::Exit;
-use husk_node::{NodeUpdate, PodHandle};
+use husk_node::{Exit, Kubelet, NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
@@ -63,7 +61,7 @@ pub(crate) enum Outcome {
 
 /// State of a run.
 pub(crate) struct Session<'a> {
-    node: &'a LocalNode,
+    node: &'a Kubelet,
     printer: Printer,
     /// The error that has ended the output.
     output_error: Option<io::ErrorKind>,
@@ -142,7 +140,7 @@ enum Work {
 impl<'a> Session<'a> {
     /// Creates a session without pods.
     pub(super) fn new(
-        node: &'a LocalNode,
+        node: &'a Kubelet,
         printer: Printer,
         interrupts: Interrupts,
         exits: mpsc::UnboundedReceiver<Exit>,

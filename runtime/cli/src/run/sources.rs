@@ -66,7 +66,7 @@ impl Sources {
 /// Opens the port of an HTTP handler on localhost, because the raw output omits the pod's IP address.
 #[cfg(feature = "compile")]
 fn publish_handler(container: &mut husk_api::k8s::Container, module: &std::path::Path) {
-    if std::fs::read(module).is_ok_and(|binary| husk_engine::internal::exports_http_handler(&binary)) {
+    if std::fs::read(module).is_ok_and(|binary| husk_engine::exports_http_handler(&binary)) {
         let port =
             serde_json::json!({"protocol": "TCP", "containerPort": 8080, "hostIP": "127.0.0.1", "hostPort": 8080});
         container.ports = husk_api::from_json(&port).ok().map(|port| vec![port]);

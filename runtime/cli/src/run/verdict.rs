@@ -13,7 +13,7 @@ use husk_api::k8s::Pod;
 use husk_core::duration::HumanDuration;
 use husk_core::event::Event;
 use husk_core::status::PodStatus;
-use husk_node::internal::Finding;
+use husk_node::Finding;
 use serde::Serialize;
 
 use self::pod::{PodHealth, Progress};

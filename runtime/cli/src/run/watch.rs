@@ -10,11 +10,11 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use husk_agent::{Configuration, LocalNode};
+use husk_agent::Configuration;
 use husk_api::Problem;
 use husk_api::k8s::{ConfigMap, Secret};
 use husk_images::ImageTable;
-use husk_node::MemoryReferences;
+use husk_node::{Kubelet, MemoryReferences};
 use tokio::sync::mpsc::UnboundedSender;
 
 use self::files::WatchedFiles;
@@ -38,7 +38,7 @@ pub(super) enum Change {
 
 /// The parts of a run that the watcher reads or updates.
 pub(super) struct Environment<'a> {
-    pub(super) node: &'a LocalNode,
+    pub(super) node: &'a Kubelet,
     pub(super) references: &'a MemoryReferences,
     pub(super) configuration: &'a Configuration,
     pub(super) data: &'a DataDir,

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use husk_util::internal::pem::encode as pem;
-use husk_util::internal::{idle, supervise};
+use husk_util::pem::encode as pem;
+use husk_util::{idle, supervise};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 

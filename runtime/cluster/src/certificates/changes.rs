@@ -4,7 +4,7 @@ use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::{Inotify, Writes, parent_dir};
+use husk_util::{Inotify, Writes, parent_dir};
 use tokio::net::UnixDatagram;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use husk_util::internal::{AddressBook, idle, supervise};
+use husk_util::{AddressBook, idle, supervise};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -295,7 +295,7 @@ impl CertificateManager {
             uplink.addresses = AddressBook::default();
         }
 
-        let credentials = source.as_ref().map_err(Error::clone)?.resolve_via(&uplink).await?;
+        let credentials = source.as_ref().map_err(Error::clone)?.resolve(&uplink).await?;
         let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
         let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };

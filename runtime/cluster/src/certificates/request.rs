@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_util::internal::pem::encode as pem;
+use husk_util::pem::encode as pem;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -125,7 +125,7 @@ impl Request<'_> {
     fn password(&self) -> Result<String, Error> {
         let path = self.key_file.with_file_name(NODE_PASSWORD);
         // After a failed read, another password would lock the node out.
-        if !matches!(path.try_exists(), Ok(false)) || husk_util::internal::spare::is_held(&path) {
+        if !matches!(path.try_exists(), Ok(false)) || husk_util::spare::is_held(&path) {
             let stored = read_file(&path).map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?;
             return Ok(String::from_utf8_lossy(&stored).trim().to_owned());
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use husk_util::internal::idle;
+use husk_util::idle;
 use tokio::time::timeout;
 
 use super::JoinConfig;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::{idle, supervise};
+use husk_util::{idle, supervise};
 use tokio::sync::watch;
 
 use super::request::Request;

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::{Uplink, parent_dir};
+use husk_util::{Uplink, parent_dir};
 
 use super::authorities::Followed;
 use super::doorbell;
@@ -43,7 +43,6 @@ pub(super) const SERVING: &str = "kubelet-server-current.pem";
 
 /// The location of a node's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JoinConfig {
     /// The name of the Node.
     pub node_name: String,
@@ -56,7 +55,6 @@ pub struct JoinConfig {
     /// Whether the client certificate is renewed before it expires.
     pub rotate: bool,
     /// The way to the cluster and its relay.
-    #[doc(hidden)]
     pub uplink: Uplink,
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use husk_util::internal::http_client::{Body, Executor, start_http2};
+use husk_util::http_client::{Body, Executor, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::header::AUTHORIZATION;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::proxy::{Proxy, ProxyRules, ProxySource};
-use husk_util::internal::{AddressBook, Tunnel, open_tunnel, with_message};
+use husk_util::proxy::{Proxy, ProxyRules, ProxySource};
+use husk_util::{AddressBook, Tunnel, open_tunnel, with_message};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};

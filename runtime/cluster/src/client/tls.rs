@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use husk_util::internal::tls::{Chain, Servers, client_config};
+use husk_util::tls::{Chain, Servers, client_config};
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig};
 

@@ -16,7 +16,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How the node presents itself to the cluster. Start from [`ReplicaConfig::new`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplicaConfig {
     /// Name of the Node.
     pub node_name: String,
@@ -59,7 +58,7 @@ impl ReplicaConfig {
 
     /// Returns whether the link is metered, by the setting or because a board is using such an interface.
     pub(crate) fn is_metered(&self) -> bool {
-        self.metered || husk_util::internal::has_metered_interface()
+        self.metered || husk_util::has_metered_interface()
     }
 
     pub(crate) fn renewal_interval(&self) -> Duration {

@@ -17,7 +17,6 @@ const SUBJECT_ALT_NAME: &[u8] = &[0x55, 29, 17];
 
 /// The subject and the validity period of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CertificateInfo {
     /// The subject's common name, which Kubernetes uses as the user name. It may be empty.
     pub common_name: String,

@@ -15,7 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Binds a listening socket. The address `::` includes IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    husk_apiserver::internal::listen(address, false)
+    husk_apiserver::listen(address, false)
 }
 
 /// Waits for the next connection, and returns it with the peer's address. Cancelling the call loses no connection.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use husk_api::internal::json::{text, texts};
+use husk_api::json::{text, texts};
 use husk_apiserver::ApiError;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Method};

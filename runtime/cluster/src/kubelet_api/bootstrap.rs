@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_apiserver::{Api, NODES, Page};
-use husk_util::internal::{idle, supervise};
+use husk_util::{idle, supervise};
 use tokio::sync::watch;
 
 use super::{KubeletApiConfig, KubeletEndpoint};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::idle;
+use husk_util::idle;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{Api, ApiError, KubeletAccess, serve_kubelet};
-use husk_util::internal::http_client::Stream;
+use husk_util::http_client::Stream;
 use hyper::{HeaderMap, Method};
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::{self, pki_types::CertificateDer};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::{self};
 
 use super::KubeletApiConfig;
 use super::access::{Access, Refusal};

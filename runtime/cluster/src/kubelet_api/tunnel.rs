@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use husk_util::internal::http_client::Body;
-use husk_util::internal::idle;
+use husk_util::http_client::Body;
+use husk_util::idle;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;

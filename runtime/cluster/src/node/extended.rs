@@ -1,6 +1,6 @@
 //! Copies the extended resources of the cluster's Node to the node's own Node, against which the kubelet admits pods.
 
-use husk_apiserver::internal::extended_resources;
+use husk_apiserver::extended_resources;
 use serde_json::Value;
 
 /// Gives `local` the extended resources in the capacity of `remote`, and no others. Returns whether it has changed.

@@ -14,8 +14,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::trial::HELD_PODS;
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT};
+use husk_api::trial::HELD_PODS;
 use husk_apiserver::{NODES, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
-use husk_api::Gate;
-use husk_api::internal::trial::SIMULATED_CONDITION;
-use husk_api::internal::view;
+use husk_api::trial::SIMULATED_CONDITION;
+use husk_api::{Gate, view};
 use husk_core::admission::FUEL;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use husk_api::k8s::Pod;
-use husk_apiserver::internal::Object;
+use husk_apiserver::Object;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 //! the agent acts on them, and the version and the status are copied back.
 
 use husk_api::system_update::{BOARD_LABEL, COMMITTED_LABEL, REQUEST, STATUS, VERSION_LABEL};
-use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
+use husk_apiserver::ACKNOWLEDGE_LOSS;
 use serde_json::{Value, json};
 
 use crate::json::{condition, fields, pick, text};

@@ -40,7 +40,7 @@ impl PortTable {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             result => result.map_err(|error| failed(&path, error))?,
         };
-        let text = husk_util::internal::text::decode(&text).map_err(|error| format!("{} {error}", path.display()))?;
+        let text = husk_util::text::decode(&text).map_err(|error| format!("{} {error}", path.display()))?;
         let nodes = parse(&text).map_err(|problem| format!("{}:{problem}; correct the line", path.display()))?;
         Ok(Self { path, range, nodes, _lock: lock })
     }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::FieldError;
-use husk_api::internal::view;
 use husk_api::k8s::{Pod, PodSpec};
+use husk_api::{FieldError, view};
 use husk_core::scheduling::{Taint, Toleration, first_untolerated};
 use serde_json::Value;
 

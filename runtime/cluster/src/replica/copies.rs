@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use husk_api::replica::ANNOTATION;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Expected, Key, Objects, Scope, StorageError, set_revision};
-use husk_util::internal::progress;
+use husk_apiserver::{Expected, Key, Object, Objects, Scope, StorageError, set_revision};
+use husk_util::progress;
 use serde_json::{Value, json};
 
 use crate::Backoff;
@@ -18,7 +17,6 @@ use crate::json::{Name, name_in, pick};
 
 /// A kind of object that the node copies from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum CopyKind {
     /// A ConfigMap.
     ConfigMap,

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_apiserver::BoxFuture;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;

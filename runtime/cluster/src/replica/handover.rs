@@ -14,13 +14,12 @@ pub(super) mod trials;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use husk_api::internal::trial::{self, Record};
-use husk_api::internal::view;
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
-use husk_apiserver::PODS;
-use husk_apiserver::internal::Object;
-use husk_apiserver::internal::preparation::{Preparation, Stage};
-use husk_util::internal::SmallMap;
+use husk_api::trial::Record;
+use husk_api::{trial, view};
+use husk_apiserver::preparation::{Preparation, Stage};
+use husk_apiserver::{Object, PODS};
+use husk_util::SmallMap;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 

@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use husk_apiserver::Registry;
-use husk_apiserver::internal::preparation::Preparer;
-use husk_util::internal::idle;
+use husk_apiserver::preparation::Preparer;
+use husk_util::idle;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 

@@ -1,10 +1,9 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
-use husk_api::internal::trial::KEPT;
-use husk_api::internal::{node_marks, view};
 use husk_api::replica::{ANNOTATION, FINALIZER, RESTART_IF_EVICTED, is_replica};
-use husk_apiserver::PODS;
-use husk_apiserver::internal::Object;
+use husk_api::trial::KEPT;
+use husk_api::{node_marks, view};
+use husk_apiserver::{Object, PODS};
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_core::event::EventKind;
-use husk_util::internal::idle;
+use husk_util::idle;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 

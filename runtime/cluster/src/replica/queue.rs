@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use tokio::time::Instant;
 
 use crate::json::Name;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::{trial, view};
+use husk_api::{trial, view};
 use serde_json::Value;
 
 use super::copies::CopyKind;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::idle;
+use husk_util::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

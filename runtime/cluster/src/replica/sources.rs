@@ -3,8 +3,7 @@
 //! Release 0.6.0 started such pods. The node stores an *exemption* for each that it has, so that the pod's controller can
 //! replace it. The exemption does not cover other images or further sources.
 
-use husk_api::internal::{missing_files, review_pod, view};
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, missing_files, review_pod, view};
 use husk_apiserver::{Objects, PODS, StorageError};
 use serde_json::Value;
 

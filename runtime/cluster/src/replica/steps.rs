@@ -1,9 +1,8 @@
 //! Performs the steps that [`plan`] returns for a pod.
 
-use husk_api::internal::view;
 use husk_api::replica::{LOCAL_IP, is_replica};
-use husk_apiserver::internal::Object;
-use husk_apiserver::{PODS, StorageError};
+use husk_api::view;
+use husk_apiserver::{Object, PODS, StorageError};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

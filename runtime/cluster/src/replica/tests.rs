@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::replica::RESTART_IF_EVICTED;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{CONFIG_MAPS, Memory, Objects, PODS};
+use husk_apiserver::{CONFIG_MAPS, Memory, Object, Objects, PODS};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::WORKING_CONDITION;
-use husk_api::internal::view;
-use husk_util::internal::Allowance;
+use husk_api::trial::WORKING_CONDITION;
+use husk_api::view;
+use husk_util::Allowance;
 use serde_json::Value;
 use tokio::time::Instant;
 

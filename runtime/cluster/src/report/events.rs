@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{PODS, Scope, StorageError};
-use husk_util::internal::idle;
+use husk_api::view;
+use husk_apiserver::{Object, PODS, Scope, StorageError};
+use husk_util::idle;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

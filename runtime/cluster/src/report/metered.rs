@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use husk_api::internal::{trial, view};
+use husk_api::{trial, view};
 use husk_core::reasons::READY;
 use serde_json::Value;
 use tokio::time::Instant;

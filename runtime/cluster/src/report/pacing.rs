@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hasher as _};
 use std::time::Duration;
 
-use husk_util::internal::Allowance;
+use husk_util::Allowance;
 use serde_json::Value;
 use tokio::time::Instant;
 

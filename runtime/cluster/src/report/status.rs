@@ -1,6 +1,6 @@
 //! Computes the status that the cluster should have for a pod, and the patch that sets it.
 
-use husk_api::internal::{trial, view};
+use husk_api::{trial, view};
 use husk_core::reasons::{self, CONTAINERS_READY, POD_SCHEDULED, READY};
 use serde_json::{Map, Value, json};
 

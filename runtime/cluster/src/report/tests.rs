@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{VARIABLES_CONDITION, WAITING_CONDITION, WORKING_CONDITION};
-use husk_api::internal::view;
-use husk_util::internal::Allowance;
+use husk_api::trial::{VARIABLES_CONDITION, WAITING_CONDITION, WORKING_CONDITION};
+use husk_api::view;
+use husk_util::Allowance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use husk_cluster::{CertificateManager, Client, JoinConfig};
 use husk_control_plane::Link;
-use husk_util::internal::AddressBook;
+use husk_util::AddressBook;
 use serde_json::json;
 
 use crate::client::server::{Server, soon};

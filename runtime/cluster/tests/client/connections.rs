@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use husk_cluster::{Backoff, CertificateManager, Client, Error, JoinConfig};
 use husk_control_plane::Authority;
-use husk_util::internal::USER_AGENT;
+use husk_util::USER_AGENT;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

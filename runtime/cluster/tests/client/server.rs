@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use husk_cluster::{Client, Credentials, Identity};
 use husk_control_plane::{Authority, Link};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_cluster::{Credentials, Identity, Server};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::BoxFuture;
-use husk_cluster::internal::{Simulation, Transport};
+use husk_cluster::{Simulation, Transport};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::sleep;
 

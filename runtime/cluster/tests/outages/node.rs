@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use husk_apiserver::{Memory, NAMESPACES, NODES, NodeInfo, Objects, PODS, Registry, Shared};
-use husk_cluster::internal::follow_authorities;
-use husk_cluster::{CertificateManager, Client, JoinConfig, Membership, ReplicaConfig, Replicator};
-use husk_util::internal::Supervisor;
+use husk_cluster::{CertificateManager, Client, JoinConfig, Membership, ReplicaConfig, Replicator, follow_authorities};
+use husk_util::Supervisor;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -149,7 +148,7 @@ async fn run_pods(objects: Objects) {
     let revision = objects.storage("pods").revision();
     let mut changes = objects.watch(PODS.scope(None), revision).expect("a watch");
     loop {
-        let change = changes.next().await.expect("a change");
+        let change = changes.next_update().await.expect("a change").into_change().expect("readable");
         objects.update(&change.key, advance_pod).await.expect("updated");
     }
 }

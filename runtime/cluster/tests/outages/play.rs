@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::CONFIG_MAPS;
-use husk_cluster::internal::simulate;
+use husk_cluster::simulate;
 use serde_json::{Value, json};
 use tokio::time::{advance, sleep};
 

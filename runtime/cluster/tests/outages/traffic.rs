@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::PODS;
-use husk_cluster::internal::simulate;
+use husk_cluster::simulate;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use husk_cluster::Identity;
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};

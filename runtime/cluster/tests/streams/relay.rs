@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use husk_cluster::{Client, Credentials, Identity, Relay, RelayConfig};
 use husk_control_plane::Link;
-use husk_util::internal::USER_AGENT;
+use husk_util::USER_AGENT;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, Response};

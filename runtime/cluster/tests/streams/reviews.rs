@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use husk_cluster::{Client, Credentials, Identity, Server};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response};

@@ -3,7 +3,7 @@
 //! In a cluster, the new pod would run on another node. On a single node it waits for the host port, peripheral or
 //! resource of an old pod, which in turn is kept until the new pod is available.
 
-use husk_api::internal::view::PodSpec;
+use husk_api::view::PodSpec;
 
 use super::Rollout;
 use crate::unscheduled::Contention;

@@ -1,6 +1,6 @@
 //! The conditions in the status of a Deployment.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ mod revisions;
 mod scaling;
 mod status;
 
-use husk_api::internal::{RolloutLimits, view};
+use husk_api::{RolloutLimits, view};
 use serde_json::Value;
 
 use self::conditions::Conditions;

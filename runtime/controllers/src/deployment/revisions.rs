@@ -1,7 +1,7 @@
 //! The revisions of a Deployment: creation of ReplicaSets, their annotations, and the history limit.
 
-use husk_api::internal::bundle::{DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
-use husk_api::internal::view;
+use husk_api::bundle::{DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
+use husk_api::view;
 use serde_json::{Map, Value, json};
 
 use super::{DESIRED_REPLICAS, MAX_REPLICAS, REVISION, Rollout, Set};

@@ -84,8 +84,8 @@ impl Rollout<'_> {
     }
 
     fn is_handing_over(&self, set: &Set<'_>) -> bool {
-        let old = husk_api::internal::view::meta(&set.object["spec"]["template"]);
-        set.counts.active > 0 && husk_api::internal::trial::has_hand_over(old, self.spec.template().meta())
+        let old = husk_api::view::meta(&set.object["spec"]["template"]);
+        set.counts.active > 0 && husk_api::trial::has_hand_over(old, self.spec.template().meta())
     }
 
     fn active_indexes(&self) -> Vec<usize> {

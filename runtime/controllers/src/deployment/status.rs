@@ -1,6 +1,6 @@
 //! The status of a Deployment, and its progress deadline.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::SignedDuration;
 use serde_json::json;
 

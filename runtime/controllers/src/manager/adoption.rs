@@ -1,6 +1,6 @@
 //! Adoption of orphans that match a controller's selector, and release of children that no longer match it.
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::selector::{Labels, Selector};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde_json::{Value, json};

@@ -1,7 +1,6 @@
 //! Collects the inputs of a controller and calls it.
 
-use husk_api::internal::view;
-use husk_api::{DecodeError, from_json};
+use husk_api::{DecodeError, from_json, view};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, NodeSpec};

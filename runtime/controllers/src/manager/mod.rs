@@ -14,8 +14,8 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use husk_api::internal::placeholder::{self, is_placeholder};
-use husk_api::internal::view;
+use husk_api::placeholder::is_placeholder;
+use husk_api::{placeholder, view};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -25,8 +25,7 @@ use self::index::{Deletion, Entry, Index, Uid};
 use self::job_failures::JobFailures;
 use self::queue::{Item, Queue, Role, Timers};
 pub use self::task::{Failure, Task};
-use crate::kinds;
-use crate::{Context, Kind, Plan, Write, json, order};
+use crate::{Context, Kind, Plan, Write, json, kinds, order};
 
 /// Change of the offset between the two clocks beyond which the wall clock is considered to have been set.
 const STEP_THRESHOLD: SignedDuration = SignedDuration::from_secs(2);

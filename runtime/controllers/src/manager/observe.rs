@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::object::Object;
-use husk_api::internal::view;
+use husk_api::object::Object;
+use husk_api::view;
 use serde_json::Value;
 
 use super::Manager;
@@ -25,7 +25,6 @@ impl Manager {
     }
 
     /// Like [`observe`](Self::observe), without decoding the object.
-    #[doc(hidden)]
     pub fn observe_stored(&mut self, kind: Kind, object: &Object) {
         let meta = object.meta();
         let version = &object.revision().to_string();
@@ -37,7 +36,6 @@ impl Manager {
 
     /// Records a change of only the status from the object's header, if no controller depends on that status. Otherwise
     /// returns `false`, and the object must be observed.
-    #[doc(hidden)]
     pub fn skip_status(&mut self, object: &Object) -> bool {
         !matches!(object.phase(), "Succeeded" | "Failed")
             && self.index.set_bare_version(object.uid(), object.revision())

@@ -5,7 +5,7 @@
 
 use std::hash::Hasher as _;
 
-use husk_api::internal::view;
+use husk_api::view;
 
 use crate::Kind;
 use crate::kinds::{

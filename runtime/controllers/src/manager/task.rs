@@ -3,9 +3,8 @@
 use serde_json::Value;
 
 use super::queue::{Item, Role};
-use crate::json;
 use crate::kinds::{CLAIM, DEPLOYMENT, JOB, POD, STATEFUL_SET};
-use crate::{Event, Kind, Target, Write};
+use crate::{Event, Kind, Target, Write, json};
 
 /// One step of a controller or of the garbage collector.
 #[derive(Debug)]
@@ -28,7 +27,6 @@ pub struct Failure {
 
 impl Task {
     /// Returns whether the step is one of the garbage collector.
-    #[doc(hidden)]
     pub fn is_collection(&self) -> bool {
         self.item.0 == Role::Collect
     }
@@ -39,7 +37,6 @@ impl Task {
     }
 
     /// Like [`event`](Self::event), given only the name of the written object.
-    #[doc(hidden)]
     pub fn event_for_name(&self, write: &Write, result: Result<&str, &Failure>) -> Option<Event> {
         let event = |reason, message| Some(Event { is_warning: result.is_err(), reason, message });
         match (write, result) {

@@ -1,7 +1,7 @@
 //! The binding of a claim: first the volume refers to the claim, and then the claim to the volume.
 
-use husk_api::internal::view;
 use husk_api::storage::{self, CLAIM_DELETED, CLAIM_PROTECTION};
+use husk_api::view;
 use serde_json::Value;
 
 use super::object::{

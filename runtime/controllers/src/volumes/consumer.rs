@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use husk_api::internal::{object, view};
+use husk_api::{object, view};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -32,7 +32,6 @@ impl Consumer {
     }
 
     /// Like [`from_pod`](Self::from_pod), without decoding the pod.
-    #[doc(hidden)]
     pub fn from_stored(pod: &object::Object) -> Option<Self> {
         Self::new(pod.meta(), pod.pod_spec(), pod.phase())
     }

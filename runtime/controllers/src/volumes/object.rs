@@ -1,6 +1,6 @@
 //! Accessors for claims and volumes as JSON.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

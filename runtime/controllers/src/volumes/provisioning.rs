@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use husk_api::internal::view;
 use husk_api::storage::{self, DEFAULT_CLASS, IS_DEFAULT_CLASS, PROVISIONED_BY, PROVISIONER};
+use husk_api::view;
 use serde_json::{Value, json};
 
 use super::object::{name, owner, reference_to, text, uid};

@@ -1,7 +1,7 @@
 //! The phases of a volume without a claim, its reclaim policy and its deletion.
 
-use husk_api::internal::view;
 use husk_api::storage::{self, VOLUME_PROTECTION};
+use husk_api::view;
 
 use super::object::{
     BOUND_BY_CONTROLLER, claim_uid, is_terminating, name, remove, remove_annotation, set_phase, timestamp, volume_name,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use husk_api::internal::object::{Object, encode};
+use husk_api::object::{Object, encode};
 use husk_controllers::{Failure, Kind, Propagation, ServedKind, Target, Write, merge_patch};
 use jiff::Timestamp;
 use serde_json::{Value, json};

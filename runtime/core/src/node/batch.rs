@@ -12,14 +12,12 @@ impl Node {
     /// records are outdated until [`end_batch`](Self::end_batch).
     ///
     /// A batch may contain only inputs that concern one instance, and that were all pending at its start.
-    #[doc(hidden)]
     pub fn begin_batch(&mut self, now: Instant) {
         self.update_clock(now);
         self.unsynced.get_or_insert_with(Vec::new);
     }
 
     /// Ends a batch, and syncs each pod that it has changed.
-    #[doc(hidden)]
     pub fn end_batch(&mut self) {
         for uid in self.unsynced.take().unwrap_or_default() {
             self.sync_pod(self.now, &uid);

@@ -1,12 +1,11 @@
 //! Restarts of a cluster's evicted pods.
 
-use husk_core::Input;
 use husk_core::eviction::Pressure;
-use husk_core::internal::readmit_evicted;
 use husk_core::record::Interruption;
 use husk_core::spec::PodSpec;
 use husk_core::spec::RestartPolicy::{Always, Never, OnFailure};
 use husk_core::status::Phase;
+use husk_core::{Input, readmit_evicted};
 
 use crate::capacity::eviction::{pressure_ended, report_pressure};
 use crate::capacity::support::{pod_requesting, world_with};

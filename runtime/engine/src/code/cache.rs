@@ -22,12 +22,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use husk_util::internal::{Durability, FileMode, Replacement, hex};
+use husk_util::{Durability, FileMode, Replacement, hex};
 use rustix::fs::{Mode, OFlags, XattrFlags};
 
 use crate::code::image::PrecompiledCode;
 use crate::code::sha256::Sha256;
-use husk_util::internal::{Shortage, is_disk_fault};
+use husk_util::{Shortage, is_disk_fault};
 
 /// Directory mode that grants access to the owner only.
 const PRIVATE: u32 = 0o700;

@@ -138,7 +138,7 @@ impl Compiler {
 
     fn start_error(&self, error: io::Error) -> io::Error {
         let message = format!("cannot start {}: {error}", self.program.display());
-        husk_util::internal::with_message(error, message)
+        husk_util::with_message(error, message)
     }
 
     fn exit_error(&self, status: ExitStatus, message: String, job: Job, module: &ModuleFile) -> ImageError {

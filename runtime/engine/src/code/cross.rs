@@ -12,18 +12,6 @@ use crate::spec::metering::{FuelCounter, Metering, preemption};
 /// Maximum size in bytes of the cached code for one target and one kind of metering.
 const CACHE_BYTES: u64 = 256 << 20;
 
-/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine. Code for
-/// [`Metering::Fuel`] uses [wasmtime's counter](FuelCounter::Wasmtime), which every agent runs.
-pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
-    CrossCompiler::default().compile(target, metering, module)
-}
-
-/// Like [`cross_compile`], with [Husk's fuel counter](FuelCounter::Husk). Returns `None` if the module cannot be
-/// rewritten, in which case `cross_compile` succeeds or explains why the module is invalid.
-pub fn cross_compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, CrossCompileError> {
-    CrossCompiler::default().compile_with_husk_fuel(target, module)
-}
-
 /// A compiler for other machines. The default has no cache.
 #[derive(Debug, Default)]
 pub struct CrossCompiler {
@@ -36,12 +24,14 @@ impl CrossCompiler {
         Self { cache_dir: Some(directory.to_owned()) }
     }
 
-    /// Like [`cross_compile`].
+    /// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine. Code for
+    /// [`Metering::Fuel`] uses [wasmtime's counter](FuelCounter::Wasmtime), which every agent runs.
     pub fn compile(&self, target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
         self.load_or_compile(target, preemption(metering, FuelCounter::Wasmtime), module)
     }
 
-    /// Like [`cross_compile_with_husk_fuel`].
+    /// Like [`compile`](Self::compile), with [Husk's fuel counter](FuelCounter::Husk). Returns `None` if the module cannot
+    /// be rewritten, in which case `compile` succeeds or explains why the module is invalid.
     pub fn compile_with_husk_fuel(&self, target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, CrossCompileError> {
         match self.load_or_compile(target, Preemption::HuskFuel, module) {
             Err(CrossCompileError::Module(error)) if error.is::<CannotMeter>() => Ok(None),

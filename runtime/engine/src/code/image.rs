@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_compiler::working_dir::keep_release_1_conventions;
-use husk_util::internal::hex;
+use husk_util::hex;
 
 pub(crate) use self::command::Search;
 #[cfg(target_os = "linux")]
@@ -237,13 +237,11 @@ impl Image {
     }
 
     /// Returns whether a module of the image imports or exports an interface of WASI 0.3.
-    #[doc(hidden)]
     pub fn uses_p3(&self) -> bool {
         self.modules().any(|module| module.uses_p3)
     }
 
     /// Returns the cause and the remedy if the entry module needs an option that this build lacks.
-    #[doc(hidden)]
     pub fn missing_option(&self) -> Option<String> {
         missing_p3().filter(|_| self.0.entry.module.uses_p3)
     }
@@ -284,7 +282,8 @@ impl Image {
 
     /// Returns the image with the modules of these digests marked as precompiled by release 1. If the node has to compile
     /// them, they keep the conventions of that release.
-    pub(crate) fn with_release_1_modules(mut self, digests: &[[u8; 32]]) -> Self {
+    #[must_use]
+    pub fn with_release_1_modules(mut self, digests: &[[u8; 32]]) -> Self {
         let Inner { entry, modules, .. } = Arc::make_mut(&mut self.0);
         for module in modules.values_mut().chain([&mut entry.module]).filter(|module| digests.contains(&module.digest))
         {

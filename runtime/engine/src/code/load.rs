@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::is_noexec;
+use husk_util::is_noexec;
 use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled};
 

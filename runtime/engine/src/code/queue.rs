@@ -4,9 +4,10 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use husk_core::compilation::{Compilation, Entitlement, Progress, Room, Turn};
 use husk_core::eviction::Observation;
-use husk_core::internal::{Compilation, Entitlement, Progress, Room, Shared, Supply, Turn};
 use husk_core::io::InstanceRef;
+use husk_core::shortage::{Shared, Supply};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 

@@ -11,7 +11,7 @@ use husk_compiler::CodeConfig;
 use crate::code::cache::Cache;
 use crate::code::compiler::Compiler;
 use crate::code::image::{Image, ImageError, ModuleFile};
-use crate::engine::EngineSettings;
+use crate::engine::EngineConfig;
 
 /// The compiler of another system, and the cache that it shares with the running one.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl PendingModule {
 
 impl AheadCompiler {
     /// Starts the other system's compiler to learn its cache key. `settings` are those of the running engine.
-    pub async fn new(compiler: Compiler, cache_dir: &Path, settings: &EngineSettings) -> io::Result<Self> {
+    pub async fn new(compiler: Compiler, cache_dir: &Path, settings: &EngineConfig) -> io::Result<Self> {
         let code = settings.code();
         // Only the agent knows which code is in use, so it enforces the size limit.
         let open = |key: String| Cache::open(cache_dir, u64::MAX, key).map_err(io::Error::other);

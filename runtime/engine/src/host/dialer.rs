@@ -9,8 +9,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::SmallMap;
-use husk_util::internal::payer::paid_by;
+use husk_util::SmallMap;
+use husk_util::payer::paid_by;
 use rustix::io::Errno;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

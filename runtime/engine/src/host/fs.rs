@@ -54,7 +54,7 @@ use std::fs::File;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use wasmtime_wasi::filesystem::{Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p2::FsResult;

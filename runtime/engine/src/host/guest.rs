@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::sync::Arc;
 
-pub(crate) use husk_wasi::internal::Guest;
-use husk_wasi::internal::Host;
+pub(crate) use husk_wasi::Guest;
+use husk_wasi::Host;
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::sockets::WasiSocketsCtxView;
 use wasmtime_wasi::{WasiCtxView, WasiView};

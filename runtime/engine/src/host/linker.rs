@@ -1,6 +1,5 @@
 //! The complete list of what a guest can import. A later entry replaces wasmtime-wasi's function of the same name.
 
-use husk_wasi::internal as bindings;
 use wasmtime::component;
 use wasmtime_wasi::I32Exit;
 
@@ -12,7 +11,7 @@ use super::{
 /// Creates the linker for components.
 pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<component::Linker<Guest>> {
     let mut linker = component::Linker::<Guest>::new(engine);
-    bindings::add_p2(&mut linker)?;
+    husk_wasi::add_p2(&mut linker)?;
     linker.allow_shadowing(true);
     sockets::add_to_linker(&mut linker)?;
     buffers::add_to_components(&mut linker)?;
@@ -52,7 +51,7 @@ pub(crate) fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtim
 /// Adds WASI 0.3 to a linker that has the imports of ordinary components.
 #[cfg(feature = "wasi-p3-runtime")]
 fn add_p3(linker: &mut component::Linker<Guest>) -> wasmtime::Result<()> {
-    bindings::add_p3(linker)?;
+    husk_wasi::add_p3(linker)?;
     super::http::body_result::add_to_linker(linker)?;
     super::stdio::p3::add_to_linker(linker)?;
     clocks::add_to_p3(linker)?;

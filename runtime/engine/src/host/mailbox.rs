@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use tokio::sync::Notify;
 use wasmtime::{Caller, Module};
 

@@ -97,11 +97,9 @@ pub trait Network: fmt::Debug + Send + Sync {
     fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>);
 
     /// Reports that the engine has opened a port for a container's `wasi:http` handler.
-    #[doc(hidden)]
     fn on_serving_http(&self, _port: u16) {}
 
     /// Returns whether the kernel's port always differs from the guest's, so that programs of the host can bind that.
-    #[doc(hidden)]
     fn has_private_ports(&self) -> bool {
         false
     }
@@ -119,7 +117,6 @@ pub enum Route {
 
 /// The reason why a destination cannot be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refused {
     /// No guest listens on the port, or the Service has no ready endpoint.
     NoListener,
@@ -140,7 +137,6 @@ pub enum Resolution {
 
 /// The reason why a name did not resolve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LookupError {
     /// The name is not a valid host name.
     Invalid,
@@ -163,7 +159,6 @@ pub enum ProxyUse {
 
 /// Counters for the sockets and HTTP requests of one pod.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Traffic {
     /// Payload bytes received.
     pub received: AtomicU64,
@@ -176,7 +171,6 @@ pub struct Traffic {
 /// Connects a container to a [`Network`]. It replaces [`ContainerConfig::hosts`](crate::ContainerConfig::hosts) and
 /// [`ContainerConfig::egress`](crate::ContainerConfig::egress).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Attachment {
     /// The network of the container's pod.
     pub network: Arc<dyn Network>,
@@ -185,10 +179,8 @@ pub struct Attachment {
     /// The settings that apply if the container exports `wasi:http/incoming-handler`.
     pub server: ServerConfig,
     /// The servers to which the node speaks TLS for the container.
-    #[doc(hidden)]
     pub tls: Vec<tls::TlsDestination>,
     /// The grants for broadcast and multicast.
-    #[doc(hidden)]
     pub udp: Option<grants::UdpAccess>,
 }
 
@@ -206,7 +198,6 @@ impl Attachment {
 
 /// Settings for outgoing `wasi:http` requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HttpClientConfig {
     /// PEM files with root certificates that are trusted in addition to the system's.
     pub ca_files: Vec<PathBuf>,
@@ -235,7 +226,6 @@ impl Proxies {
 
 /// Settings of a container that exports `wasi:http/incoming-handler`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServerConfig {
     /// The TCP ports to serve.
     pub ports: Vec<u16>,

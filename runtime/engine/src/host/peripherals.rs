@@ -44,7 +44,6 @@ pub mod can_driver {
     pub use super::bindings::can::{ErrorCode, Filter, Frame, FrameKind};
     pub use super::can_connection::{MAX_NODE_FILTERS, Permissions, Socket};
     pub use super::hardware::can_hardware as hardware;
-    pub use super::peripheral::{CAN_DOMAIN as DOMAIN, can_peripheral as peripheral};
 }
 
 /// The state that the peripheral functions of one instance use.

@@ -88,7 +88,6 @@ impl Attached {
 
     /// Like [`wait`](Self::wait), but without `stdinOnce` the end of the client's input also ends the attachment, as in
     /// Kubernetes. The result is then `None`, and the client's output channels are closed.
-    #[doc(hidden)]
     pub async fn wait_or_detach(mut self) -> Option<Detached> {
         let mut is_input_over = self.is_input_over.clone();
         let input_over = async {

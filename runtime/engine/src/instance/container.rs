@@ -14,7 +14,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::code::image::DEFAULT_PATH;
 use crate::code::working_dir::Support;
-use crate::error::StartError;
 use crate::host::http::Outbound;
 use crate::host::lifecycle::Readiness;
 use crate::host::mailbox;
@@ -32,7 +31,7 @@ use crate::instance::exec::{Exec, Process, Streams};
 use crate::instance::files::{self, Mounted};
 use crate::instance::options::ContainerOptions;
 use crate::instance::outcome::Ended;
-use crate::instance::start_error::StartFailure;
+use crate::instance::start_error::StartError;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::instance::{network, server};
 use crate::limits::account::{InUse, MemoryUse};
@@ -82,14 +81,14 @@ impl Container {
     pub(crate) async fn create(
         engine: Arc<EngineState>,
         mut config: ContainerConfig,
-        attachment: Attachment,
-        options: ContainerOptions,
+        mut options: ContainerOptions,
         log: Log,
-    ) -> Result<Self, StartFailure> {
+    ) -> Result<Self, StartError> {
+        let attachment = options.attachment.take().unwrap_or_else(|| config.standalone_attachment());
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
-            return Err(StartFailure::Create(message));
+            return Err(StartError::Create(message));
         }
 
         let file_threads = config.pod.as_ref().map(|pod| pod.file_threads.for_container()).unwrap_or_default();
@@ -428,19 +427,13 @@ impl Container {
     /// it, the image's entry module runs with the command as its arguments. The instance is killed when the container
     /// exits or the returned handle is dropped.
     pub async fn exec(&self, command: &[String]) -> Result<Exec, StartError> {
-        self.start_exec(command).await.map_err(StartError::from)
-    }
-
-    /// Like [`exec`](Self::exec), with an error that can be [transient](StartFailure::Transient).
-    #[doc(hidden)]
-    pub async fn start_exec(&self, command: &[String]) -> Result<Exec, StartFailure> {
         Exec::start(self.0.context.clone(), command).await
     }
 
     /// Like `exec`, but with streams, for users' sessions. The number of concurrent sessions is
     /// [limited](crate::Bounds::execs).
     pub async fn spawn(&self, command: &[String], streams: Streams) -> Result<Process, StartError> {
-        Process::start(self.0.context.clone(), command, streams).await.map_err(StartError::from)
+        Process::start(self.0.context.clone(), command, streams).await
     }
 
     /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `stdin_once` is set,

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use husk_compiler::Preemption;
 use husk_core::io::Outcome;
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 use tokio::sync::{Semaphore, watch};
 
 use crate::code::image::{ModuleFile, Search, literals};
@@ -32,7 +32,7 @@ use crate::instance::hang::StopCause;
 use crate::instance::outcome::{Ended, Stopped};
 use crate::instance::program::Program;
 use crate::instance::sizing::Sizing;
-use crate::instance::start_error::StartFailure;
+use crate::instance::start_error::StartError;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::limits::account::Account;
 use crate::limits::file_threads::FileThreads;
@@ -131,15 +131,11 @@ pub(crate) struct ServerParts {
 
 impl ExecContext {
     /// Resolves a command to a module and its `argv`.
-    pub(crate) fn module(
-        &self,
-        command: &[String],
-        args: &[String],
-    ) -> Result<(&ModuleFile, Vec<String>), StartFailure> {
+    pub(crate) fn module(&self, command: &[String], args: &[String]) -> Result<(&ModuleFile, Vec<String>), StartError> {
         let image = &self.config.image;
         if let Some(name) = command.first().filter(|name| image.lacks_module(name, self.search())) {
             let message = format!("exec: `{name}` is not a module of the image; check the path and workingDir");
-            return Err(StartFailure::Create(message));
+            return Err(StartError::Create(message));
         }
         Ok(image.resolve(command, args, self.search()))
     }
@@ -154,7 +150,7 @@ impl ExecContext {
         &self,
         program: &Program,
         opened: Option<Directories>,
-    ) -> Result<Directories, StartFailure> {
+    ) -> Result<Directories, StartError> {
         let support = program.working_dir.for_directory(self.config.working_dir.as_deref());
         let layout = Layout::select(&self.namespace, self.conventions.preopen_order, support, program.preopens);
         // Such a program could change a shared root without naming a path.
@@ -167,7 +163,7 @@ impl ExecContext {
         let open = move || {
             if needs_own_root && let Err(error) = namespace.root.make_own() {
                 let message = format!("cannot create the container's root directory: {error}");
-                return Err(StartFailure::new(Shortage::from_error(&error), message));
+                return Err(StartError::new(Shortage::from_error(&error), message));
             }
             Ok(Directories::open(namespace, layout)?)
         };
@@ -203,7 +199,7 @@ impl ExecContext {
     }
 
     /// Creates the store data for an instance that runs a program as a command.
-    pub(crate) fn command_guest(&self, program: &Program, parts: GuestParts<'_>) -> Result<Guest, StartFailure> {
+    pub(crate) fn command_guest(&self, program: &Program, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let portable = program.portable_function(parts.argv).map(|function| {
             let dialer = Dialer::new(self.interface.clone(), self.memory.clone(), self.engine.threads().clone(), 0);
             Box::new(Portable { function: function.to_owned(), mailbox: self.mailbox.clone(), dialer })
@@ -218,7 +214,7 @@ impl ExecContext {
     }
 
     /// Creates the store data for an instance.
-    pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartFailure> {
+    pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.bounds;
         let env = [self.shared_env.as_slice(), self.config.env.as_slice()];
         let strings = parts.argv.iter().chain(env.into_iter().flatten().flat_map(|(name, value)| [name, value]));
@@ -229,7 +225,7 @@ impl ExecContext {
                  (husk.guestArgumentsSize); put what is big into a volume",
                 bounds.arguments
             );
-            return Err(StartFailure::Create(message));
+            return Err(StartError::Create(message));
         }
         let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio, ENTRY_KINDS);
         let streams = Streams::new(&parts.stdio, self.outputs.clone());

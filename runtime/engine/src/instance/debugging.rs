@@ -29,15 +29,17 @@ pub trait Profiler: Send + Sync + 'static {
 /// The settings of an engine that debugs its guests.
 #[derive(Clone)]
 pub struct Debugging {
-    /// The receiver of samples from the containers that [`profile_container`] names.
+    /// The receiver of samples from the containers that [`Container::profile_as`] names.
     pub profiler: Option<Arc<dyn Profiler>>,
 }
 
-/// Reports the samples of a container under `name`, if its engine has a profiler. The container must not have started.
-pub fn profile_container(container: &Container, name: String) {
-    let context = &container.0.context;
-    if let Some(profiler) = context.engine.debugging.as_ref().and_then(|debugging| debugging.profiler.clone()) {
-        context.profile.get_or_init(|| Arc::new(ContainerProfile { profiler, name, unsampled: AtomicU64::new(0) }));
+impl Container {
+    /// Reports the samples of a container under `name`, if its engine has a profiler. The container must not have started.
+    pub fn profile_as(&self, name: String) {
+        let context = &self.0.context;
+        if let Some(profiler) = context.engine.debugging.as_ref().and_then(|debugging| debugging.profiler.clone()) {
+            context.profile.get_or_init(|| Arc::new(ContainerProfile { profiler, name, unsampled: AtomicU64::new(0) }));
+        }
     }
 }
 

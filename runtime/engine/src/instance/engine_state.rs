@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use husk_compiler::CodeConfig;
-use husk_util::internal::Interner;
-use husk_util::internal::task::spawn_blocking_on;
+use husk_util::Interner;
+use husk_util::task::spawn_blocking_on;
 use tokio::runtime::Handle;
 
 use super::compiling::Failure;

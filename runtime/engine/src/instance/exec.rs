@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use husk_core::io::Outcome;
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::host::guest::StateView as _;
@@ -13,7 +13,7 @@ use crate::host::signal::{self, Control};
 use crate::host::stdio::{Channel, NullSink, Sink, Stdio, terminal};
 use crate::instance::context::{ExecContext, GuestParts, Role};
 use crate::instance::outcome::Ended;
-use crate::instance::start_error::StartFailure;
+use crate::instance::start_error::StartError;
 use crate::instance::toolbox::Purpose;
 
 /// Maximum number of bytes of output captured. The rest is discarded.
@@ -48,9 +48,9 @@ impl Process {
         context: Arc<ExecContext>,
         command: &[String],
         streams: Streams,
-    ) -> Result<Self, StartFailure> {
+    ) -> Result<Self, StartError> {
         let permit = context.execs.clone().try_acquire_owned().map_err(|_| {
-            StartFailure::Exec(format!(
+            StartError::Exec(format!(
                 "exec: this container has reached the limit of {} sessions (husk.guestExecs); close one of them",
                 context.engine.bounds.execs
             ))
@@ -88,10 +88,10 @@ impl Process {
         stdio: Stdio,
         channels: [Option<Arc<Channel>>; 2],
         permit: Option<OwnedSemaphorePermit>,
-    ) -> BoxFuture<'_, Result<Self, StartFailure>> {
+    ) -> BoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
             if command.is_empty() {
-                return Err(StartFailure::Exec("exec: the command is empty".into()));
+                return Err(StartError::Exec("exec: the command is empty".into()));
             }
             // Only sessions count towards the limit.
             let purpose = if permit.is_some() { Purpose::Session } else { Purpose::ProbeOrHook };
@@ -101,7 +101,7 @@ impl Process {
                     "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
                     command[0]
                 );
-                return Err(StartFailure::Exec(message));
+                return Err(StartError::Exec(message));
             }
             let directories = context.directories(&program, None).await?;
             let control = Control::new(program.handles_signals);
@@ -185,7 +185,7 @@ pub struct ExecOutput {
 }
 
 impl Exec {
-    pub(crate) async fn start(context: Arc<ExecContext>, command: &[String]) -> Result<Self, StartFailure> {
+    pub(crate) async fn start(context: Arc<ExecContext>, command: &[String]) -> Result<Self, StartError> {
         let output = Arc::new(Capture::default());
         let stdio = Stdio { stdin: None, stdout: output.clone(), stderr: output.clone(), is_terminal: false };
         Ok(Self { process: Process::start_with(context, command, stdio, [None, None], None).await?, output })

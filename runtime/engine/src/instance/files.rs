@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::task::spawn_blocking_on;
+use husk_util::task::spawn_blocking_on;
 use tokio::time::timeout;
 
 use crate::host::fs::preopens::Layout;
@@ -13,7 +13,7 @@ use crate::instance::context::ExecContext;
 use crate::instance::engine_state::EngineState;
 use crate::instance::options::ContainerOptions;
 use crate::instance::scratch::ContainerDirs;
-use crate::instance::start_error::StartFailure;
+use crate::instance::start_error::StartError;
 use crate::instance::termination_message::TerminationMessageFile;
 use crate::limits::file_threads::FileThreads;
 use crate::spec::conventions::Warnings;
@@ -45,7 +45,7 @@ pub(crate) fn mount(
     threads: &FileThreads,
     config: &mut ContainerConfig,
     options: &ContainerOptions,
-) -> Result<Mounted, StartFailure> {
+) -> Result<Mounted, StartError> {
     let owner = config.owner.as_ref().map(Owner::check).transpose()?;
     let mut credentials = Credentials::from_agent(options.privileges);
     if let Some(owner) = &owner {

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use super::toolbox::ToolboxSource;
 use crate::host::fs::{DeferredFile, MemoryDir};
 use crate::host::mailbox::Mailbox;
+use crate::host::net::Attachment;
 use crate::spec::conventions::Conventions;
 use crate::spec::privileges::FilePrivileges;
 
-/// The settings of a container that [`ContainerConfig`](crate::ContainerConfig) lacks.
+/// The settings that only the kubelet makes. The engine drops them once the container exists.
 #[derive(Clone, Debug, Default)]
 pub struct ContainerOptions {
+    /// The source of the container's routes and names. Without it, the configuration's `hosts` and `egress` apply.
+    pub attachment: Option<Attachment>,
     /// The conventions that the pod specifies.
     pub conventions: Conventions,
     /// The container's rights to change modes and owners.
@@ -27,10 +30,4 @@ pub struct ContainerOptions {
     pub deferred_dir: Option<Arc<dyn MemoryDir>>,
     /// The place for the container's initial root while the disk accepts no files. Without it, the container waits.
     pub memory_dir: Option<Arc<dyn MemoryDir>>,
-}
-
-impl From<Conventions> for ContainerOptions {
-    fn from(conventions: Conventions) -> Self {
-        Self { conventions, ..Self::default() }
-    }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use husk_compiler::{MISALIGNED_FUNCTION, Preemption};
-use husk_core::internal::MemoryLimit;
 use husk_core::io::{Outcome, Trap};
+use husk_core::shortage::MemoryLimit;
 use wasmtime::component::ResourceTableError;
 use wasmtime::{FrameInfo, WasmBacktrace};
 use wasmtime_wasi::I32Exit;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use husk_compiler::preopens::Usage;
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 use wasmtime::Store;
 use wasmtime::component::Component;
 use wasmtime::component::types::ComponentItem;

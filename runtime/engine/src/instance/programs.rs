@@ -137,7 +137,7 @@ impl EngineState {
             drop((code, ticket));
 
             inner.prune_cache(cached.as_deref());
-            husk_util::internal::trim_heap();
+            husk_util::trim_heap();
             program
         })
         .await

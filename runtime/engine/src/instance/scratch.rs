@@ -19,7 +19,7 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) use self::dir::Scratch;
 pub(crate) use self::templates::ContainerDirs;
 use self::templates::Templates;
-use husk_util::internal::{refuses_writes, remove_tree};
+use husk_util::{refuses_writes, remove_tree};
 
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";

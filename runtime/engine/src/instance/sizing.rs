@@ -50,49 +50,51 @@ impl Sizing {
     }
 }
 
-/// Returns whether the memory limit of a container or of its pod has rejected an allocation.
-pub fn has_reached_memory_limit(container: &Container) -> bool {
-    container.0.context.memory.has_refused()
-}
-
-/// Returns whether an exited container has instantiated an HTTP handler.
-pub fn has_http_handler(container: &Container) -> bool {
-    container.0.context.sizing.as_ref().is_some_and(|sizing| sizing.handler.load(Ordering::Relaxed) > 0)
-}
-
-/// Returns the memory that an exited container needs for its main process or its HTTP handler.
-pub fn main_memory(container: &Container) -> Need {
-    let context = &container.0.context;
-    let used = context.memory.main_peak();
-    let Some(sizing) = &context.sizing else { return Need::Estimated(used + HEADROOM) };
-
-    // A probe gets an instance of its own while the others are busy.
-    let handler = sizing.handler.load(Ordering::Relaxed);
-    let bytes = (used + handler + HEADROOM).max(sizing.limit_for_connections.load(Ordering::Relaxed));
-    if handler > 0 && !sizing.has_served.load(Ordering::Relaxed) {
-        return Need::Estimated(bytes + 2 * ASSUMED_GROWTH);
-    }
-    Need::Measured(bytes)
-}
-
-/// Returns the memory that one run of an exec probe or hook needs in an exited container.
-pub async fn exec_memory(container: &Container, command: &[String]) -> Need {
-    if command.is_empty() || container.reads_ready_flag(command) {
-        return Need::Measured(0);
+impl Container {
+    /// Returns whether the memory limit of a container or of its pod has rejected an allocation.
+    pub fn has_reached_memory_limit(&self) -> bool {
+        self.0.context.memory.has_refused()
     }
 
-    let context = &container.0.context;
-    let runs = context.sizing.as_ref().map(|sizing| sizing.command(command)).unwrap_or_default();
-    let seen = runs.peak.load(Ordering::Relaxed);
-    if runs.has_succeeded.load(Ordering::Relaxed) {
-        return Need::Measured(seen);
+    /// Returns whether an exited container has instantiated an HTTP handler.
+    pub fn has_http_handler(&self) -> bool {
+        self.0.context.sizing.as_ref().is_some_and(|sizing| sizing.handler.load(Ordering::Relaxed) > 0)
     }
 
-    // A command that cannot start needs no memory.
-    let Ok((program, _)) = context.exec_program(command, Purpose::ProbeOrHook).await else {
-        return Need::Estimated(seen);
-    };
-    let is_main = context.main.get().is_some_and(|main| main.as_ptr() == Arc::as_ptr(&program));
-    let like_main = if is_main { context.memory.main_peak() } else { 0 };
-    Need::Estimated((program.initial_memory + ASSUMED_GROWTH).max(like_main).max(seen))
+    /// Returns the memory that an exited container needs for its main process or its HTTP handler.
+    pub fn main_memory(&self) -> Need {
+        let context = &self.0.context;
+        let used = context.memory.main_peak();
+        let Some(sizing) = &context.sizing else { return Need::Estimated(used + HEADROOM) };
+
+        // A probe gets an instance of its own while the others are busy.
+        let handler = sizing.handler.load(Ordering::Relaxed);
+        let bytes = (used + handler + HEADROOM).max(sizing.limit_for_connections.load(Ordering::Relaxed));
+        if handler > 0 && !sizing.has_served.load(Ordering::Relaxed) {
+            return Need::Estimated(bytes + 2 * ASSUMED_GROWTH);
+        }
+        Need::Measured(bytes)
+    }
+
+    /// Returns the memory that one run of an exec probe or hook needs in an exited container.
+    pub async fn exec_memory(&self, command: &[String]) -> Need {
+        if command.is_empty() || self.reads_ready_flag(command) {
+            return Need::Measured(0);
+        }
+
+        let context = &self.0.context;
+        let runs = context.sizing.as_ref().map(|sizing| sizing.command(command)).unwrap_or_default();
+        let seen = runs.peak.load(Ordering::Relaxed);
+        if runs.has_succeeded.load(Ordering::Relaxed) {
+            return Need::Measured(seen);
+        }
+
+        // A command that cannot start needs no memory.
+        let Ok((program, _)) = context.exec_program(command, Purpose::ProbeOrHook).await else {
+            return Need::Estimated(seen);
+        };
+        let is_main = context.main.get().is_some_and(|main| main.as_ptr() == Arc::as_ptr(&program));
+        let like_main = if is_main { context.memory.main_peak() } else { 0 };
+        Need::Estimated((program.initial_memory + ASSUMED_GROWTH).max(like_main).max(seen))
+    }
 }

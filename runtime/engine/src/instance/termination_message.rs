@@ -15,7 +15,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use husk_util::internal::FileVersion;
+use husk_util::FileVersion;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 

@@ -14,7 +14,7 @@ use crate::code::image::Image;
 use crate::code::working_dir::Support;
 use crate::instance::context::ExecContext;
 use crate::instance::program::Program;
-use crate::instance::start_error::StartFailure;
+use crate::instance::start_error::StartError;
 use crate::spec::conventions::OWN_COMMANDS;
 use crate::spec::well_known;
 
@@ -39,7 +39,7 @@ impl ExecContext {
         &self,
         command: &[String],
         purpose: Purpose,
-    ) -> Result<(Arc<Program>, Vec<String>), StartFailure> {
+    ) -> Result<(Arc<Program>, Vec<String>), StartError> {
         if self.conventions.is_own_command(&command[0]) == Some(true) {
             return self.image_program(command).await;
         }
@@ -92,11 +92,11 @@ impl ExecContext {
                  the command, list it in the pod annotation {OWN_COMMANDS}"
             );
             let released = if may_guess { self.released_program(command, &message).await } else { None };
-            return released.ok_or(StartFailure::Exec(message));
+            return released.ok_or(StartError::Exec(message));
         }
         if argv.len() > command.len() {
             let message = format!("exec: {}: the image has no interpreter `{name}`; use a shell script", command[0]);
-            return Err(StartFailure::Exec(message));
+            return Err(StartError::Exec(message));
         }
 
         let (module, argv) = self.module(command, &[])?;
@@ -104,7 +104,7 @@ impl ExecContext {
 
         // A toolbox reports an unknown command itself.
         if !may_guess && program.is_command() && !module.declares("sh") {
-            return Err(StartFailure::Exec(format!(
+            return Err(StartError::Exec(format!(
                 "exec: the image has no program `{name}`. If its entry module implements the command, list it in the \
                  pod annotation {OWN_COMMANDS}; it then runs as a second instance, with the same files and peripherals",
                 name = command[0]
@@ -114,7 +114,7 @@ impl ExecContext {
     }
 
     /// Returns the module of the image that a command names, or else the entry module.
-    async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartFailure> {
+    async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
         let (module, argv) = self.module(command, &[])?;
         Ok((self.engine.program(module).await?, argv))
     }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use husk_core::internal::MemoryLimit;
 use husk_core::memory::{Reservation, Throttle};
+use husk_core::shortage::MemoryLimit;
 use tokio::sync::Notify;
 
 /// An allocation would exceed the memory limit of the container, the pod or the node.

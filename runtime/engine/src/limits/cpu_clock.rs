@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-pub(crate) use husk_util::internal::payer::thread_cpu_time;
+pub(crate) use husk_util::payer::thread_cpu_time;
 
 /// Maximum time for which a reading is extrapolated, and thus the maximum error of an estimate.
 const MAX_AGE: Duration = Duration::from_micros(200);

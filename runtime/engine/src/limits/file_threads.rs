@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use husk_util::internal::task::{BoxFuture, erase, restore, spawn, spawn_blocking_on};
-use husk_util::internal::trim_stack_if_due;
+use husk_util::task::{BoxFuture, erase, restore, spawn, spawn_blocking_on};
+use husk_util::trim_stack_if_due;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::JoinError;

@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use husk_core::internal::share_left;
+use husk_core::shortage::share_left;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use wasmtime::component::{ResourceTable, ResourceTableError};

@@ -21,6 +21,11 @@ pub struct Pod {
 }
 
 impl Pod {
+    /// Makes the pod's new containers use an existing share of the file threads.
+    pub fn set_file_threads(&mut self, threads: FileThreads) {
+        self.file_threads = threads;
+    }
+
     pub(crate) fn new(scheduler: &CpuScheduler, node: &Arc<Account>, cpu: CpuShare, memory_limit: Option<u64>) -> Self {
         let memory = Arc::new(Account::for_pod(node.clone(), memory_limit));
         Self { share: scheduler.pod(cpu), memory, quotas: Vec::new(), file_threads: FileThreads::default() }
@@ -68,25 +73,21 @@ impl Pod {
     }
 
     /// Sets the pod's memory request, in bytes. A full node grants host buffers within it.
-    #[doc(hidden)]
     pub fn set_memory_request(&self, bytes: u64) {
         self.memory.set_request(bytes);
     }
 
     /// Returns whether the pod has a memory request that covers `more` bytes.
-    #[doc(hidden)]
     pub fn is_within_request(&self, more: u64) -> bool {
         self.memory.is_within_request(more)
     }
 
     /// Returns the bytes that the pod's guests wait for, because the node is full.
-    #[doc(hidden)]
     pub fn awaited(&self) -> u64 {
         self.memory.awaited()
     }
 
     /// Kills the pod's instances that wait for memory.
-    #[doc(hidden)]
     pub fn deny_awaited(&self) {
         self.memory.deny_awaited();
     }

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Instant;
 
-use husk_core::internal::share_left;
-use husk_util::internal::{Attributes, attributes};
+use husk_core::shortage::share_left;
+use husk_util::{Attributes, attributes};
 use rustix::fs::AtFlags;
 
 use crate::limits::file_threads::FileThreads;
@@ -117,14 +117,12 @@ impl Quota {
     }
 
     /// Lets guests rename and link entries into and out of the directory. They can exceed the limit in that way.
-    #[doc(hidden)]
     #[must_use]
     pub fn allowing_moves(self) -> Self {
         Self { boundary: Boundary::Open, ..self }
     }
 
     /// Also limits the directory to its share of the tmpfs that it is on.
-    #[doc(hidden)]
     #[must_use]
     pub fn sharing_tmpfs(self) -> Self {
         Self { shares_tmpfs: true, ..self }

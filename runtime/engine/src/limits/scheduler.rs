@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::cpu::{CpuShare, Member, Pod, QUANTUM, RunQueue, Usage};
-use husk_util::internal::{idle, inherit, monitor, payer};
+use husk_util::{idle, inherit, monitor, payer};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -498,7 +498,7 @@ pub(crate) async fn yield_now() {
 
 #[cfg(test)]
 mod tests {
-    use husk_util::internal::{STALL_TIMEOUT, Supervisor};
+    use husk_util::{STALL_TIMEOUT, Supervisor};
     use tokio::runtime::Builder;
 
     use super::*;

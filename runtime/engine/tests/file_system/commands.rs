@@ -30,7 +30,7 @@ pub(crate) async fn exec(container: &Container, command: &[&str]) -> (i32, Strin
             let done = exec.wait().await;
             (done.outcome.exit_code(), String::from_utf8_lossy(&done.output).trim().into())
         }
-        Err(error) => (-1, error.message),
+        Err(error) => (-1, error.to_string()),
     }
 }
 
@@ -80,7 +80,7 @@ async fn undeclared_command_starts_no_second_copy() {
     for (name, is_refused) in [("lss", true), ("vim", true), ("top", true), ("pause", false), ("true", false)] {
         let session = container.spawn(&[name.to_owned()], husk_engine::Streams::default()).await;
         assert_eq!(
-            session.err().map(|it| it.message.contains("husk.dev/own-commands")),
+            session.err().map(|it| it.to_string().contains("husk.dev/own-commands")),
             is_refused.then_some(true),
             "{name}"
         );
@@ -168,7 +168,7 @@ async fn command_is_found_in_the_containers_working_directory() {
     fs::write(image.path().join("opt/tool.wasm"), module("tool")).expect("written");
     (config.image, config.command) = (Image::open(image.path()).expect("an image"), words(&["./tool.wasm"]));
     let error = ENGINE.start(config.clone(), Log::default()).await.expect_err("no such module");
-    assert!(error.message.contains("`./tool.wasm`"), "{}", error.message);
+    assert!(error.to_string().contains("`./tool.wasm`"), "{error}");
     config.working_dir = Some("/opt".into());
     assert_eq!(start(config).await.wait().await, Outcome::Code(0));
 }

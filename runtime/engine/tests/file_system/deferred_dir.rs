@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use husk_engine::internal::{ContainerOptions, DEFERRED_DIR, MemoryDir, create_container};
-use husk_engine::{ContainerConfig, Log, Mount, Owner};
+use husk_engine::{ContainerConfig, ContainerOptions, DEFERRED_DIR, Log, MemoryDir, Mount, Owner};
 use husk_prerequisites::ROOT;
 use tempfile::TempDir;
 
@@ -36,7 +35,7 @@ async fn run(mut config: ContainerConfig, failures: usize, script: &str) -> (Str
     config.command = words(&["sh", "-c", &format!("exec 2>/dev/null; {script}")]);
     let options = ContainerOptions { deferred_dir: Some(source.clone()), ..ContainerOptions::default() };
 
-    let container = create_container(&ENGINE, config, None, options, Log::default()).await.expect("created");
+    let container = ENGINE.create_with(config, options, Log::default()).await.expect("created");
     container.start();
     container.wait().await;
     let lines = Vec::from_iter(container.lines().iter().map(|line| line.text.to_string()));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_engine::{ContainerConfig, internal};
+use husk_engine::ContainerConfig;
 
 use crate::file_system::commands::{Toolbox, exec};
 use crate::file_system::released::released;
@@ -39,7 +39,7 @@ async fn check(config: ContainerConfig, annotation: Option<&str>, command: &str,
     assert_eq!(code, expected, "{command}: {message}");
     assert!(code != NEITHER || message.contains(OWN_COMMANDS), "{message}");
 
-    let mut warnings = internal::warnings(&container);
+    let mut warnings = container.warnings();
     let warned = warnings.wait_for(|all| !warns || !all.is_empty());
     assert!(tokio::time::timeout(Duration::from_secs(60), warned).await.is_ok(), "{command}: no warning");
     assert_eq!(asks_for(&container, OWN_COMMANDS), warns, "{command}");

@@ -3,8 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 
-use husk_engine::internal::{ContainerOptions, FilePrivileges, IdMap, create_container};
-use husk_engine::{ContainerConfig, Log, Mount, Owner};
+use husk_engine::{ContainerConfig, ContainerOptions, FilePrivileges, IdMap, Log, Mount, Owner};
 use husk_prerequisites::ROOT;
 use tempfile::TempDir;
 
@@ -18,7 +17,7 @@ async fn run(mut config: ContainerConfig, privileges: FilePrivileges, volume: &T
     config.command = words(&["sh", "-c", &format!("exec 2>&1; cd /data; {script}")]);
     let options = ContainerOptions { privileges, ..ContainerOptions::default() };
 
-    let container = create_container(&ENGINE, config, None, options, Log::default()).await.expect("created");
+    let container = ENGINE.create_with(config, options, Log::default()).await.expect("created");
     container.start();
     container.wait().await;
     container.lines().iter().map(|line| line.text.to_string()).collect()

@@ -3,8 +3,7 @@
 use std::fs;
 
 use husk_core::io::Outcome;
-use husk_engine::internal::Conventions;
-use husk_engine::{ContainerConfig, Mount};
+use husk_engine::{ContainerConfig, Conventions, Mount};
 
 use crate::file_system::released::released;
 use crate::file_system::support::{
@@ -130,7 +129,9 @@ async fn read_only_volume_is_read_and_listed_but_not_written() {
 async fn precompiled_code_keeps_the_evidence() {
     let module = wat::parse_str(creates("", "4:b 3:a")).expect("valid");
     let metering = husk_engine::EngineConfig::default().metering;
-    let code = husk_engine::cross_compile(husk_engine::Target::here(), metering, &module).expect("compiled");
+    let code = husk_engine::CrossCompiler::default()
+        .compile(husk_engine::Target::here(), metering, &module)
+        .expect("compiled");
     let (config, _image) =
         crate::file_system::released::with_code(wat::parse_str("(module $placeholder)").expect("valid"), code);
     assert_eq!(run(config, None).await, "one/a two/b !");

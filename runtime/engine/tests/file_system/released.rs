@@ -4,7 +4,6 @@ use std::fs;
 use std::sync::Arc;
 
 use husk_core::io::Outcome;
-use husk_engine::internal::with_release_1_modules;
 use husk_engine::{ContainerConfig, Image, ImageConfig, Mount, PrecompiledCode};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -19,7 +18,7 @@ pub(crate) fn released(text: &str) -> (ContainerConfig, TempDir) {
     fs::write(dir.path().join("app.wasm"), &module).expect("written");
 
     let image = Image::open(dir.path().join("app.wasm")).expect("an image");
-    (ContainerConfig::new(with_release_1_modules(image, &[Sha256::digest(module).into()])), dir)
+    (ContainerConfig::new(image.with_release_1_modules(&[Sha256::digest(module).into()])), dir)
 }
 
 /// Creates an image with precompiled code.

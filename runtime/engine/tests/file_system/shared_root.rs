@@ -1,7 +1,7 @@
 //! Containers share a root until they change it, and cannot tell.
 
 use husk_core::io::Outcome;
-use husk_engine::{ContainerConfig, internal};
+use husk_engine::ContainerConfig;
 
 use crate::file_system::support::{
     PATH_TOOLS, READS_NAMES, check, config, from_text, start, start_until, with_path, words,
@@ -14,8 +14,8 @@ async fn root_is_created_by_the_first_change() {
         let reader = run(&["list:/", "list:/tmp", "read:/missing", "mkdir:/tmp", "write:/dev/null", "sleep"]).await;
         let writer = run(&["list:/tmp", "write:/tmp/a", "sleep"]).await;
 
-        assert!(!internal::scratch_paths(&reader)[0].exists());
-        assert!(internal::scratch_paths(&writer)[0].join("tmp/a").is_file());
+        assert!(!reader.scratch_paths()[0].exists());
+        assert!(writer.scratch_paths()[0].join("tmp/a").is_file());
         check(&config(guest), &[("read:/tmp/a", "NotFound"), ("rename:/tmp:/b", "ok"), ("list:/", "b/ dev/ proc/")])
             .await;
         check(&config(guest), &[("list:/", "dev/ proc/ tmp/")]).await;

@@ -6,8 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use husk_core::io::Outcome;
-use husk_engine::internal::{self, Conventions};
-use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
+use husk_engine::{Container, ContainerConfig, ContainerOptions, Conventions, Engine, EngineConfig, Image, Log};
 use tempfile::TempDir;
 
 /// The guest that performs the operations in its arguments, as a component and as a core module.
@@ -99,13 +98,15 @@ pub(crate) async fn start(config: ContainerConfig) -> Container {
 pub(crate) async fn start_annotated(config: ContainerConfig, key: &str, value: Option<&str>) -> Container {
     let annotations = value.iter().map(|value| (key.to_owned(), (*value).to_owned())).collect();
     let conventions = Conventions::from_annotations(&annotations, "app").expect("valid");
-    let container = internal::create_container(&ENGINE, config, None, conventions, Log::default()).await;
+    let container = ENGINE
+        .create_with(config, ContainerOptions { conventions, ..ContainerOptions::default() }, Log::default())
+        .await;
     container.inspect(Container::start).expect("created")
 }
 
 /// Returns whether a container has a warning that names the annotation `key`.
 pub(crate) fn asks_for(container: &Container, key: &str) -> bool {
-    internal::warnings(container).borrow().iter().any(|warning| warning.message.contains(key))
+    container.warnings().borrow().iter().any(|warning| warning.message.contains(key))
 }
 
 /// Runs a container with these arguments, and returns its output if it succeeds.

@@ -5,8 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use husk_engine::internal::AheadCompiler;
-use husk_engine::{Compiler, Engine, EngineConfig, Image, ImageError};
+use husk_engine::{AheadCompiler, Compiler, Engine, EngineConfig, Image, ImageError};
 
 use crate::it::support::{file, module};
 
@@ -27,7 +26,7 @@ fn config(cache: &Path) -> EngineConfig {
 }
 
 async fn ahead(compiler: Compiler, cache: &Path) -> std::io::Result<AheadCompiler> {
-    AheadCompiler::new(compiler, cache, &config(cache).into()).await
+    AheadCompiler::new(compiler, cache, &config(cache)).await
 }
 
 fn cache_dir() -> tempfile::TempDir {

@@ -26,7 +26,7 @@ async fn modules_and_components_run_with_both_counters() {
 
     for counter in [FuelCounter::Husk, FuelCounter::Wasmtime] {
         let config = EngineConfig { scratch_dir: Some(env!("CARGO_TARGET_TMPDIR").into()), ..EngineConfig::default() };
-        let engine = Engine::with_fuel_counter(config, counter).expect("an engine");
+        let engine = Engine::new(EngineConfig { fuel_counter: counter, ..config }).expect("an engine");
         for text in [&module, &component] {
             let file = file("app.wat", text);
             let image = Image::open(&file.path).expect("image");

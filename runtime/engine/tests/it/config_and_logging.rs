@@ -102,10 +102,11 @@ fn import_check_knows_the_interfaces() {
 
 #[tokio::test]
 async fn clock_state_is_current() {
-    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::Ordering::SeqCst;
 
     static IS_SYNCHRONIZED: AtomicBool = AtomicBool::new(false);
-    husk_engine::internal::report_clock_with(|| IS_SYNCHRONIZED.load(SeqCst));
+    husk_engine::report_clock_with(|| IS_SYNCHRONIZED.load(SeqCst));
 
     for state in [false, true] {
         IS_SYNCHRONIZED.store(state, SeqCst);

@@ -106,8 +106,8 @@ async fn epoch_metering_shares_throttles_and_kills() {
     let mut counted = config(LOOP, 100, None).await;
     counted.fuel_budget = Some(1_000_000);
     let refused = engine.start(counted, Log::default()).await.expect_err("fuel is not metered");
-    assert_eq!(refused.reason, "CreateContainerError");
-    assert!(refused.message.contains("fuel budget"), "{}", refused.message);
+    assert_eq!(refused.reason(), "CreateContainerError");
+    assert!(refused.to_string().contains("fuel budget"), "{refused}");
 }
 
 // spec: RES-11

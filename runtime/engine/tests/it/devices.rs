@@ -276,8 +276,8 @@ async fn claims_are_exclusive() {
     assert_eq!(next_line(&log).await, "on");
     let both = || config(KINDS[0], &[fan.clone(), relay.clone()], &["names"]);
     let error = expect_start_error(engine().start(both(), Log::default()).await);
-    assert_eq!(error.reason, "CreateContainerError");
-    assert_eq!(error.message, "device gpio.husk.dev/relay: in use by another container");
+    assert_eq!(error.reason(), "CreateContainerError");
+    assert_eq!(error.to_string(), "device gpio.husk.dev/relay: in use by another container");
     assert!(line.is_high(), "the first container is unaffected");
     first.kill();
     first.wait().await;
@@ -289,7 +289,7 @@ async fn claims_are_exclusive() {
                 started = Some(container);
                 break;
             }
-            Err(error) => assert!(error.message.contains("in use by another container"), "{error}"),
+            Err(error) => assert!(error.to_string().contains("in use by another container"), "{error}"),
         }
     }
     assert_eq!(started.expect("it starts").wait().await, Outcome::Code(0));
@@ -301,7 +301,7 @@ async fn missing_peripheral_fails_container_creation() {
     let devices = [line.output("relay", OutputWiring::default()), missing(PeripheralKind::I2c, "bus0")];
     assert_eq!(devices[1].probe().map_err(|error| error.reason), Err("/dev/nowhere: no such file".into()));
     let error = expect_start_error(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
-    assert_eq!(error.message, "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
+    assert_eq!(error.to_string(), "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
     let mistaken = Peripheral::new(PeripheralKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
     assert_eq!(mistaken.probe().map_err(|error| error.reason), Err("opened as the wrong kind: Pwm".into()));
 }
@@ -326,7 +326,7 @@ async fn hung_call_blocks_only_its_container() {
         let error = expect_start_error(
             engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await,
         );
-        assert!(error.message.contains("has not returned yet"), "{error}");
+        assert!(error.to_string().contains("has not returned yet"), "{error}");
         sensor.hang(false);
         sensor.set(0, 0x1234);
         assert_output(std::slice::from_ref(&bus), &["i2c", "bus0", "0x48", "w00", "r2"], &["1234"]).await;
@@ -344,7 +344,10 @@ async fn hung_open_times_out_and_is_released() {
     })];
     let (engine, stuck) = (engine(), config(KINDS[0], &devices, &["names"]));
     let started = tokio::time::timeout(std::time::Duration::from_secs(60), engine.start(stuck, Log::default())).await;
-    assert_eq!(expect_start_error(started.expect("start returns")).message, "device pwm.husk.dev/fan: open timed out");
+    assert_eq!(
+        expect_start_error(started.expect("start returns")).to_string(),
+        "device pwm.husk.dev/fan: open timed out"
+    );
     drop(free);
     // The release is asynchronous.
     let start = async || engine.start(config(KINDS[0], &devices, &["names"]), Log::default()).await.ok();

@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use husk_core::io::Outcome;
-use husk_engine::internal::can::{self, ErrorCode, Filter, Frame, FrameKind, Permissions, Socket};
-use husk_engine::internal::serial_with_hang_up;
-use husk_engine::{Peripheral, PeripheralKind};
+use husk_engine::can::{ErrorCode, Filter, Frame, FrameKind, Permissions, Socket};
+use husk_engine::{Peripheral, PeripheralKind, can, serial_with_hang_up};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Notify;
 
@@ -48,7 +47,9 @@ impl Bus {
             opened.state().filters.clear();
             Ok(can::hardware(opened.clone(), permissions.clone()))
         };
-        [can::peripheral("bus", open, move || checked.state().problem.clone().map_or(Ok(()), Err))]
+        [Peripheral::with_probe(PeripheralKind::Can, "bus", open, move || {
+            checked.state().problem.clone().map_or(Ok(()), Err)
+        })]
     }
 }
 

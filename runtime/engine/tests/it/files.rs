@@ -51,8 +51,8 @@ async fn missing_mount_source_is_named_in_error() {
     let mut config = ContainerConfig::new(image(CREATES).await);
     config.mounts = vec![Mount::new("/nowhere/at/all", "/data", false)];
     let error = engine().start(config, husk_engine::Log::default()).await.expect_err("no such directory");
-    assert_eq!(error.reason, "CreateContainerError");
-    assert!(error.message.contains("/data") && error.message.contains("/nowhere/at/all"), "{}", error.message);
+    assert_eq!(error.reason(), "CreateContainerError");
+    assert!(error.to_string().contains("/data") && error.to_string().contains("/nowhere/at/all"), "{error}");
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn working_directory_is_created() {
     start(config.clone()).await;
     config.working_dir = Some("/data/c".into());
     let error = engine().start(config, husk_engine::Log::default()).await.expect_err("the mount is read-only");
-    assert!(error.message.contains("workingDir /data/c") && error.message.contains("read-only"), "{}", error.message);
+    assert!(error.to_string().contains("workingDir /data/c") && error.to_string().contains("read-only"), "{error}");
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@ use std::fs;
 
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{
-    Container, ContainerConfig, Engine, EngineConfig, FuelCounter, Image, ImageConfig, Log, Metering, PrecompiledCode,
-    Target, cross_compile, cross_compile_with_husk_fuel,
+    Container, ContainerConfig, CrossCompiler, Engine, EngineConfig, FuelCounter, Image, ImageConfig, Log, Metering,
+    PrecompiledCode, Target,
 };
 use husk_test_support::async_wait::until_true;
 use sha2::{Digest as _, Sha256};
@@ -17,7 +17,7 @@ const BUDGET: u64 = 3_000_000;
 
 fn engine(counter: FuelCounter) -> Engine {
     let config = EngineConfig { scratch_dir: Some(env!("CARGO_TARGET_TMPDIR").into()), ..EngineConfig::default() };
-    Engine::with_fuel_counter(config, counter).expect("an engine")
+    Engine::new(EngineConfig { fuel_counter: counter, ..config }).expect("an engine")
 }
 
 fn module(items: &str, body: &str) -> String {
@@ -117,8 +117,9 @@ pub(crate) fn precompiled(binary: &[u8], kinds: &[&Vec<u8>]) -> (Image, File) {
 #[tokio::test]
 async fn only_metered_code_is_loaded() {
     let binary = wat::parse_str(module("", "(loop (br 0))")).expect("valid");
-    let own = cross_compile_with_husk_fuel(Target::here(), &binary).expect("valid").expect("rewritten");
-    let wasmtimes = cross_compile(Target::here(), Metering::Fuel, &binary).expect("valid");
+    let own =
+        CrossCompiler::default().compile_with_husk_fuel(Target::here(), &binary).expect("valid").expect("rewritten");
+    let wasmtimes = CrossCompiler::default().compile(Target::here(), Metering::Fuel, &binary).expect("valid");
     let mut settings = wasmtime::Config::new();
     settings.generate_address_map(false).concurrency_support(false);
     let version = wasmtime::ModuleVersionStrategy::Custom(husk_engine::ENGINE_VERSION.into());
@@ -155,5 +156,5 @@ async fn long_arrays_in_initializers_are_charged() {
 #[test]
 fn module_without_room_is_not_precompiled_unmetered() {
     let binary = wat::parse_str(module(&"(table 0 funcref)".repeat(100), "")).expect("valid");
-    assert_eq!(cross_compile_with_husk_fuel(Target::here(), &binary).expect("valid"), None);
+    assert_eq!(CrossCompiler::default().compile_with_husk_fuel(Target::here(), &binary).expect("valid"), None);
 }

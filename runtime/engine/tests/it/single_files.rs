@@ -91,6 +91,6 @@ async fn device_mount_is_rejected() {
     let mut config = ContainerConfig::new(guest("toolbox"));
     config.mounts = vec![Mount::new("/dev/null", "/null", true)];
     let error = engine().start(config, Log::default()).await.expect_err("mount is rejected");
-    assert_eq!(error.reason, "CreateContainerError");
-    assert!(error.message.contains("only directories and regular files"), "{}", error.message);
+    assert_eq!(error.reason(), "CreateContainerError");
+    assert!(error.to_string().contains("only directories and regular files"), "{error}");
 }

@@ -1,7 +1,7 @@
 //! An image's translated code takes precedence over other code of the same module.
 
 use husk_core::io::{Outcome, Trap};
-use husk_engine::{Engine, EngineConfig, Metering, Target, cross_compile};
+use husk_engine::{CrossCompiler, Engine, EngineConfig, Metering, Target};
 
 use crate::it::metering::{precompiled, start};
 
@@ -11,7 +11,8 @@ fn module(body: &str) -> Vec<u8> {
 
 /// Returns code for this machine with the flag of `husk-native`. It traps, which shows that it has run.
 fn marked_code() -> Vec<u8> {
-    let mut code = cross_compile(Target::here(), Metering::Fuel, &module("unreachable")).expect("valid");
+    let mut code =
+        CrossCompiler::default().compile(Target::here(), Metering::Fuel, &module("unreachable")).expect("valid");
     code[50] |= 1;
     code
 }

@@ -83,12 +83,12 @@ async fn unsupported_imports_and_proposals_are_named() {
 #[cfg(feature = "cross")]
 #[test]
 fn components_compile_for_every_target() {
-    use husk_engine::{Metering, Target, cross_compile};
+    use husk_engine::{CrossCompiler, Metering, Target};
     let synchronous = r#"(component (import "wasi:random/random@0.3.0" (instance)))"#;
     for text in [&*command("", ""), synchronous] {
         let binary = wat::parse_str(text).expect("valid");
         for target in [Target::X86_64, Target::Aarch64, Target::Riscv64, Target::Pulley32] {
-            let code = cross_compile(target, Metering::Fuel, &binary).expect("compiled");
+            let code = CrossCompiler::default().compile(target, Metering::Fuel, &binary).expect("compiled");
             assert!(matches!(wasmtime::Engine::detect_precompiled(&code), Some(wasmtime::Precompiled::Component)));
         }
     }

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use husk_engine::internal::{Conventions, create_container, warnings};
-use husk_engine::{ContainerConfig, Log, Mount, Quota};
+use husk_engine::{ContainerConfig, ContainerOptions, Conventions, Log, Mount, Quota};
 
 use crate::wasi_p3::support::{engine, output, tool};
 
@@ -104,13 +103,16 @@ async fn first_preopen_warns_unless_the_order_is_set() {
         let dir = tempfile::tempdir().expect("a directory");
         let config = with_volume(dir.path(), false, &["write-first /out x", "write /data/named x"]);
         let conventions = Conventions::from_annotations(&annotations, "app").expect("valid");
-        let container = create_container(engine(), config, None, conventions, Log::default()).await.expect("created");
+        let container = engine()
+            .create_with(config, ContainerOptions { conventions, ..ContainerOptions::default() }, Log::default())
+            .await
+            .expect("created");
         container.start();
         container.wait().await;
 
         let is_set = !annotations.is_empty();
         assert_eq!(["out", "named"].map(|name| dir.path().join(name).exists()), [is_set, true]);
-        assert_eq!(warnings(&container).borrow().is_empty(), is_set);
+        assert_eq!(container.warnings().borrow().is_empty(), is_set);
     }
 }
 

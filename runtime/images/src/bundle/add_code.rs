@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
     use crate::ImageTable;
-    use crate::bundle::{BuildOptions, ForNode, Plan, PrivateKey, Trust, build_with_options, sign, take};
+    use crate::bundle::{BuildOptions, ForNode, Plan, PrivateKey, Trust, build, sign, take};
     use crate::index::Index;
     use crate::store::export::Export;
 
@@ -68,8 +68,7 @@ mod tests {
             let (pods, targets, metering) = (Vec::new(), &[Target::here()], Metering::Fuel);
             let plan = Plan { name: "edge", pods, images: &images, targets, metering, compile: &compile };
             let added = &["app:1".to_owned()];
-            build_with_options(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name))
-                .expect("a bundle");
+            build(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name)).expect("a bundle");
         }
         let (key, mut trust) = (PrivateKey::generate().expect("random numbers"), Trust::default());
         trust.add(key.public());
@@ -106,8 +105,7 @@ mod tests {
             let metering = Metering::Fuel;
             let plan = Plan { name: "edge", pods: Vec::new(), images: &images, targets, metering, compile: &compile };
             let added = &["app:1".to_owned()];
-            build_with_options(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name))
-                .expect("a bundle");
+            build(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name)).expect("a bundle");
         }
 
         let key = PrivateKey::generate().expect("random numbers");

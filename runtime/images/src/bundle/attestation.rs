@@ -34,7 +34,7 @@ pub(crate) fn signed_tags(annotations: &BTreeMap<String, String>, name: &Referen
 
 /// Returns the tags that a bundle's index gives a manifest in the repository of `name`, on any host.
 fn tags(index: &[u8], name: &Reference, manifest: Digest) -> Vec<String> {
-    let index: Index = husk_api::internal::go_json::from_slice(index, crate::oci::DOCUMENT).unwrap_or_default();
+    let index: Index = husk_api::go_json::from_slice(index, crate::oci::DOCUMENT).unwrap_or_default();
     let entries = index.manifests.iter().filter(|entry| entry.digest == manifest);
     let names = entries.filter_map(|entry| entry.annotations.get(REF_NAME)?.parse::<Reference>().ok());
     names.filter(|signed| signed.path() == name.path()).map(|signed| signed.tag().to_owned()).collect()

@@ -8,8 +8,7 @@ use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use husk_api::Problem;
-use husk_api::internal::go_json;
+use husk_api::{Problem, go_json};
 use husk_engine::{Image, Metering, Target};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -35,7 +34,6 @@ pub type CompileWithHuskFuel<'a> = dyn Fn(Target, &[u8]) -> Result<Option<Vec<u8
 
 /// Optional inputs for building a bundle. Start from `BuildOptions::default()`.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct BuildOptions<'a> {
     /// Images to include although no manifest of the plan needs to use them.
     pub added: &'a [String],
@@ -69,15 +67,7 @@ pub struct Plan<'a> {
 /// # Errors
 /// Returns all problems with the manifests and image names, or the error of the first invalid image. Nothing is written
 /// in that case.
-pub fn build(plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
-    build_with_options(plan, &BuildOptions::default(), to)
-}
-
-/// Like [`build`], with the given options.
-///
-/// # Errors
-/// Returns the errors of [`build`].
-pub fn build_with_options(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &Path) -> Result<Bundle, BundleError> {
+pub fn build(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &Path) -> Result<Bundle, BundleError> {
     if !is_bundle_name(plan.name) {
         let name = plan.name.escape_debug();
         let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::bundle::{CARD, Claim, MANIFEST_ANNOTATION, name_of_file};
+use husk_api::bundle::{CARD, Claim, MANIFEST_ANNOTATION, name_of_file};
 use husk_api::static_pod::BUNDLE_PREFIX;
 use serde::{Deserialize, Serialize};
 

@@ -10,13 +10,11 @@ use crate::{Digest, ImageStore, Reference, StoreError};
 
 impl Bundle {
     /// Returns the manifest files.
-    #[doc(hidden)]
     pub fn manifests(&self) -> &[PodFile] {
         &self.pods
     }
 
     /// Returns the digest of the image that a pod of the bundle means by `name`, if the bundle contains it.
-    #[doc(hidden)]
     pub fn image_digest(&self, name: &str) -> Option<Digest> {
         let wanted: Reference = name.parse().ok()?;
         let is_wanted = |image: &&super::read::Image| match wanted.digest() {
@@ -33,7 +31,6 @@ impl Bundle {
     ///
     /// # Errors
     /// Fails if an image is invalid, or if the store cannot be written.
-    #[doc(hidden)]
     pub fn unpack_images(&self, store: &ImageStore) -> Result<Vec<(Reference, Image)>, BundleError> {
         let mut unpacked = Vec::new();
         for image in &self.images {

@@ -12,7 +12,6 @@ use crate::{Digest, StoreError};
 
 /// A bundle error. Each message names the file and, where there is one, the remedy.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BundleError {
     /// An error in the layout, in one of its blobs or images, or in the node's image store.
     #[error(transparent)]
@@ -123,7 +122,7 @@ fn lines(problems: &[Problem]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use husk_util::internal::Shortage;
+    use husk_util::Shortage;
     use rustix::io::Errno;
 
     use super::*;

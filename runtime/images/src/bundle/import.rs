@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use husk_api::internal::bundle::Head;
+use husk_api::bundle::Head;
 use husk_api::manifest::Catalog;
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 
 use super::build::io_error_at;
 use super::compare::{Comparison, Decision, Effect, Owner};
@@ -400,7 +400,7 @@ mod tests {
             metering: Metering::Fuel,
             compile: &|_, _, _| Ok(b"code".to_vec()),
         };
-        build(plan, &path("edge.tar")).expect("a bundle");
+        build(plan, &crate::bundle::BuildOptions::default(), &path("edge.tar")).expect("a bundle");
         let (key, mut trust) = (PrivateKey::generate().expect("random numbers"), Trust::default());
         trust.add(key.public());
         // The agent's store handle. The import opens its own.

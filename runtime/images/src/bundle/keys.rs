@@ -10,7 +10,8 @@ use ed25519_dalek::pkcs8::{
     DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _, KeypairBytes,
 };
 use ed25519_dalek::{SECRET_KEY_LENGTH, Signature, Signer as _, SigningKey, VerifyingKey};
-use husk_util::internal::pem::{self, Block};
+use husk_util::pem;
+use husk_util::pem::Block;
 
 use super::error::BundleError;
 use crate::{Digest, files};
@@ -49,7 +50,7 @@ impl PublicKey {
 
     /// Parses the PEM text of one or more keys.
     pub(super) fn parse_all(text: &str) -> Result<Vec<Self>, String> {
-        Self::from_blocks(&husk_util::internal::pem::blocks(text.as_bytes()))
+        Self::from_blocks(&husk_util::pem::blocks(text.as_bytes()))
     }
 
     /// Returns the key in PEM.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use husk_engine::internal::{is_release_1_code, is_translated_code, keep_release_1_conventions};
-use husk_engine::{ENGINE_VERSION, Metering, Target};
+use husk_engine::{
+    ENGINE_VERSION, Metering, Target, is_release_1_code, is_translated_code, keep_release_1_conventions,
+};
 use serde_json::Value;
 
 use super::build::{CompileFor, CompileWithHuskFuel, blob_name, io_error_at, put, with_code};
@@ -54,8 +55,8 @@ pub fn migrate(
     };
 
     let malformed = |error: serde_json::Error| bundle.refused(error.to_string());
-    let mut index: Value = husk_api::internal::go_json::from_slice(bundle.layout().index_text(), crate::oci::DOCUMENT)
-        .map_err(malformed)?;
+    let mut index: Value =
+        husk_api::go_json::from_slice(bundle.layout().index_text(), crate::oci::DOCUMENT).map_err(malformed)?;
     let mut migrated = BTreeSet::new();
     let mut added = 0;
     // Several names can share one image.

@@ -44,25 +44,30 @@ mod verification;
 mod version;
 mod write;
 
-#[allow(deprecated)]
-pub use crate::compat::{build_with_images, build_with_version};
 pub use crate::paths::pods_dir;
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
 pub(crate) use attestation::{SignedImage, is_attested, signed_tags};
-pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_options};
+pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build};
+pub use compare::{Action, Change, Effect, Owner};
 pub use error::BundleError;
-pub use import::{TakenBundle, take};
+pub use import::{Installer, TakenBundle, take};
 pub use installed::{InstalledBundle, installed, installed_versions, remove};
-pub use keys::{PrivateKey, PublicKey};
+pub use keys::{PrivateKey, PublicKey, key_seed};
+pub use migrate::{Compilers, migrate};
+pub use objects::{InstalledContents, ObjectId};
 pub use pods::{ForNode, PodFile};
 pub use pods_file::finish_interrupted_import;
 pub use policy::{SignaturePolicy, Unsigned};
 pub use read::{Bundle, BundleHeader};
+pub use rebind::{known_shipments, rebind};
+pub use report::{Outcome, Report, ReportedBundle, ReportedImage};
 pub use semver::Version;
+pub use settings::{Document, DocumentError, Extension, MAX_DOCUMENT_BYTES};
 pub use sign::{sign, sign_with};
+pub use status::{Cause, Release, ReleaseState, SavedStatus, describe_verdict};
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
-pub use trust::{Signed, Trust, trusted_keys};
+pub use trust::{Signed, Trust, is_read_failure, trusted_keys};
 pub use version::SIGNED_AT;
 
 /// Index annotation that holds the bundle's name.

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_api::internal::bundle::{Claim, Head, describe, is_kept};
-use husk_api::internal::view;
+use husk_api::bundle::{Claim, Head, describe, is_kept};
 use husk_api::manifest::{Audience, Catalog, Reader};
 use husk_api::static_pod::images_key;
-use husk_util::internal::spare;
+use husk_api::view;
+use husk_util::spare;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

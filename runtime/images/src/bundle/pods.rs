@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_api::internal::bundle::Head;
+use husk_api::bundle::Head;
 use husk_api::manifest::{Audience, Manifest, Reader, Strictness};
 use husk_api::static_pod::{self, Source};
 use husk_api::{Gates, Problem};
-use husk_engine::Metering;
-use husk_engine::internal::can_compile;
+use husk_engine::{Metering, can_compile};
 use serde_json::Value;
 
 use super::read::Image;

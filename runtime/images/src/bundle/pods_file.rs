@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use husk_util::internal::spare;
+use husk_util::spare;
 
 use crate::error::io_error_at;
 use crate::index::BundleRecord;

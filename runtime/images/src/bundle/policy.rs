@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+use husk_util::{Durability, FileMode, Replacement, parent_dir};
 use serde::{Deserialize, Serialize};
 
 use super::build::io_error_at;

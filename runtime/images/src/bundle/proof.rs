@@ -22,7 +22,7 @@ impl Proof {
     /// Returns the digest of each manifest in the index, once with each trusted key whose signature is valid.
     pub(crate) fn verify(&self, trust: &Trust) -> Vec<(Digest, Digest)> {
         let text = STANDARD.decode(&self.index).unwrap_or_default();
-        let index: oci::Index = husk_api::internal::go_json::from_slice(&text, oci::DOCUMENT).unwrap_or_default();
+        let index: oci::Index = husk_api::go_json::from_slice(&text, oci::DOCUMENT).unwrap_or_default();
 
         let mut signed = Vec::new();
         for key in trust.keys() {

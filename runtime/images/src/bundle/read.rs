@@ -207,8 +207,8 @@ impl Bundle {
     fn add_pods(&mut self, entry: &Descriptor) -> Result<(), BundleError> {
         let text = self.document(entry)?;
         let wrong = |detail: String| BundleError::refused(self.layout().path(), format!("pods artifact: {detail}"));
-        let manifest: Manifest = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT)
-            .map_err(|error| wrong(error.to_string()))?;
+        let manifest: Manifest =
+            husk_api::go_json::from_slice(&text, crate::oci::DOCUMENT).map_err(|error| wrong(error.to_string()))?;
         if manifest.artifact_type.as_deref() != Some(PODS) {
             return Err(wrong(format!("artifact type is not {PODS}")));
         }

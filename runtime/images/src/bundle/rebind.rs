@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use husk_api::internal::bundle::Head;
+use husk_api::bundle::Head;
 use sha2::{Digest as _, Sha256};
 
 use super::objects::{Contents, read_installed};

@@ -1,11 +1,10 @@
 //! The outcome of an import, which is the same for a command, the API and an event.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 use serde::{Deserialize, Serialize};
 
 use super::compare::{Action, Effect};

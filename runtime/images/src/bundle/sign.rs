@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::slice;
 
-use husk_api::internal::go_json;
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+use husk_api::go_json;
+use husk_util::{Durability, FileMode, Replacement, parent_dir};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 

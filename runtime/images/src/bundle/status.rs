@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 use serde::{Deserialize, Serialize};
 
 use crate::request::Request;

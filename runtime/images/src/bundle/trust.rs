@@ -239,7 +239,7 @@ mod tests {
         });
 
         fs::create_dir(path("keys")).expect("made");
-        let two = husk_util::internal::text::Encoding::Utf16Le.encode(&format!("\u{feff}{a}{b}sent from my phone"));
+        let two = husk_util::text::Encoding::Utf16Le.encode(&format!("\u{feff}{a}{b}sent from my phone"));
         fs::write(path("keys/TWO.PEM"), two).expect("written");
         fs::write(path("keys/c.pem.txt"), c).expect("written");
 

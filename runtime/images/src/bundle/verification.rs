@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
-use husk_engine::ENGINE_VERSION;
-use husk_engine::internal::can_compile;
+use husk_engine::{ENGINE_VERSION, can_compile};
 
 use super::trust::Trust;
 use crate::binding::describe_content;

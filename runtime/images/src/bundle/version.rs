@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
     use crate::ImageTable;
-    use crate::bundle::{BuildOptions, ForNode, Plan, Trust, build_with_options, installed_versions, remove, take};
+    use crate::bundle::{BuildOptions, ForNode, Plan, Trust, build, installed_versions, remove, take};
 
     #[test]
     fn older_bundle_needs_permission() {
@@ -126,12 +126,8 @@ mod tests {
             };
             let added = &["app:1".to_owned()];
             let version = Version::parse(version).ok();
-            build_with_options(
-                plan,
-                &BuildOptions { added, version: version.as_ref(), ..BuildOptions::default() },
-                &bundle,
-            )
-            .expect("a bundle");
+            build(plan, &BuildOptions { added, version: version.as_ref(), ..BuildOptions::default() }, &bundle)
+                .expect("a bundle");
             let trust = Trust::default().allow_downgrade(allow_downgrade);
             take(&bundle, &data, &trust, &ForNode::default()).map(drop).map_err(|error| error.to_string())
         };

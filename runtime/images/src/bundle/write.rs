@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{Durability, FileMode, Replacement, StagedFile, parent_dir};
+use husk_util::{Durability, FileMode, Replacement, StagedFile, parent_dir};
 
 use super::build::io_error_at;
 use super::error::BundleError;

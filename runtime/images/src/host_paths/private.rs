@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::data_dir::owner_of;
-use husk_util::internal::resolve_symlinks;
+use husk_util::data_dir::owner_of;
+use husk_util::resolve_symlinks;
 
 use super::normalized;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 use tar::EntryType;
 
 use super::Strictness;

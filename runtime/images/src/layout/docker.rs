@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::Path;
 
-use husk_api::internal::go_json::{self, Shape};
+use husk_api::go_json;
+use husk_api::go_json::Shape;
 use serde::Deserialize;
 
 use super::archive::MAX_DECOMPRESSED;

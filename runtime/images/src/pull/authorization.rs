@@ -75,7 +75,7 @@ impl Images {
         };
 
         // A full disk must not keep the pod from starting.
-        if let Ok(Err(error)) = husk_engine::task::spawn_blocking(record).await {
+        if let Ok(Err(error)) = husk_util::task::spawn_blocking(record).await {
             tracing::warn!(image = %request.name, "cannot record that a workload runs the image: {error}");
         }
     }

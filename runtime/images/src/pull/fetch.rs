@@ -88,7 +88,7 @@ impl Images {
         let host = reference.registry();
         let (inner, named, settings, keys) =
             (self.inner.clone(), reference.clone(), registries.clone(), context.keys.clone());
-        let pull = blocking(move || Pull::with_access(&inner.store, &named, &settings, &keys, &inner.access)).await?;
+        let pull = blocking(move || Pull::new(&inner.store, &named, &settings, &keys, &inner.access)).await?;
         let pull = pull.with_trusted_keys(&self.inner.store.trusted_keys().unwrap_or_default());
         let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         pull.skips_linux = self.linux == super::LinuxImages::Skipped;

@@ -18,7 +18,6 @@ impl Images {
     /// Fails if a removed key has signed the stored image of this name, and no remaining key has.
     ///
     /// Missing signatures are fetched from the image's registry. No image is downloaded or replaced.
-    #[doc(hidden)]
     pub async fn verify_without(&self, name: &str, removal: &KeyRemoval, logins: Keyring) -> Result<(), PullFailure> {
         let images = self.clone();
         let name = name.to_owned();
@@ -61,7 +60,7 @@ impl Images {
             return Err(PullFailure::new(PullErrorKind::Node, message));
         };
 
-        let mut pull = Pull::with_access(&self.inner.store, &reference, registries, logins, &self.inner.access)?;
+        let mut pull = Pull::new(&self.inner.store, &reference, registries, logins, &self.inner.access)?;
         pull.signatures_of = Some((digest, removal.remaining));
         Ok(Some(pull))
     }

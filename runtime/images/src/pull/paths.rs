@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use husk_api::internal::modules::split_stored_name;
+use husk_api::modules::split_stored_name;
 
 use super::{ImageUnavailable, Images, PullRequest, ResolvedImage, damaged, missing, open};
 use crate::digest::Digest;
@@ -11,20 +11,17 @@ use crate::host_paths::{Beneath, HostPaths, PathUse};
 
 impl Images {
     /// Returns a handle that opens only the paths that `host_paths` allows.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_host_paths(self, host_paths: HostPaths) -> Self {
         Self { host_paths: Arc::new(host_paths), ..self }
     }
 
     /// Returns the paths that pods may name.
-    #[doc(hidden)]
     pub fn host_paths(&self) -> &HostPaths {
         &self.host_paths
     }
 
     /// Returns whether the node's configuration maps a name to a file.
-    #[doc(hidden)]
     pub fn is_mapped(&self, name: &str) -> bool {
         self.settings().table.user_mapping(name).is_some()
     }

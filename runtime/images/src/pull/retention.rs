@@ -5,7 +5,7 @@ use std::sync::{self, Arc, PoisonError};
 use std::time::Duration;
 
 use husk_core::io::PodUid;
-use husk_util::internal::run_blocking;
+use husk_util::run_blocking;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::Images;
@@ -25,7 +25,7 @@ impl Images {
         }
         self.reserved().entry(pod.clone()).or_default();
         let (images, pod) = (self.clone(), pod.clone());
-        husk_engine::task::detach(move || {
+        husk_util::task::detach(move || {
             if let Err(error) = images.add_leases(&pod, &names) {
                 tracing::warn!("failed to reserve a pod's images: {error}");
             }
@@ -33,7 +33,6 @@ impl Images {
     }
 
     /// Like [`reserve`](Self::reserve), but blocks until the images are protected.
-    #[doc(hidden)]
     pub fn reserve_now(&self, pod: &PodUid, names: &[String]) -> Result<(), StoreError> {
         if !self.inner.store.folder().exists() {
             return Ok(());
@@ -57,7 +56,6 @@ impl Images {
     }
 
     /// Pauses garbage collection until all clones of the result are dropped, for a caller that has yet to read its pods.
-    #[doc(hidden)]
     pub fn pause_collection(&self) -> Arc<()> {
         self.inner.pause.clone()
     }

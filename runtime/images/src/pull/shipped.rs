@@ -12,7 +12,6 @@ use crate::reference::Reference;
 
 impl Images {
     /// Returns a handle that resolves names for this pod.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_pod(&self, metadata: &ObjectMeta, spec: Option<&PodSpec>) -> Self {
         let shipment = spec.and_then(|spec| Shipment::from_pod(metadata, spec));
@@ -30,14 +29,13 @@ impl Images {
     }
 
     /// Returns the `imageID` of the image that the pod was shipped with under this name, if the store has it.
-    #[doc(hidden)]
     pub async fn shipped_id(&self, name: &str) -> Option<String> {
         let shipment = self.shipment.clone()?;
         let reference: Reference = name.parse().ok()?;
         let store = self.inner.store.clone();
 
         let find = move || Some(reference.image_id(store.find_for_pod(Some(&shipment), &reference.to_string())?));
-        husk_engine::task::spawn_blocking(find).await.ok()?
+        husk_util::task::spawn_blocking(find).await.ok()?
     }
 
     /// Returns the image that the pod was shipped with, or `None` if the name is resolved as for any other pod.

@@ -1,10 +1,9 @@
-//! The settings for reaching registries, for which the released [`Registries`](super::config::Registries)
-//! has no room.
+//! The settings for reaching registries that cannot change while the agent runs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use husk_util::internal::Uplink;
+use husk_util::Uplink;
 
 use crate::Reference;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use husk_util::internal::ReceiveWindow;
+use husk_util::ReceiveWindow;
 use hyper::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
 use hyper::{Method, StatusCode};
 use url::Url;

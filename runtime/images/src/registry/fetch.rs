@@ -4,19 +4,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_engine::Target;
-use husk_engine::internal::can_compile;
+use husk_engine::{Target, can_compile};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::client::Registry;
 use super::download::{download, lock_partial};
 use super::failure::{Candidate, Failure, PullErrorKind, PullFailure};
-use super::finished;
 use super::packed::Offer;
 use super::pull::{Progress, Pull};
-use super::signatures;
 use super::transport::Transport;
+use super::{finished, signatures};
 use crate::access::{ImageAccess, Login};
 use crate::bundle::trust::is_revoked;
 use crate::bundle::{Trust, is_attested};
@@ -251,7 +249,7 @@ pub(super) async fn select_platform(
             return Ok((Resolved { digest, text, indexes }, annotations));
         }
         indexes.push(digest);
-        let index: Index = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT)
+        let index: Index = husk_api::go_json::from_slice(&text, crate::oci::DOCUMENT)
             .map_err(|error| registry.refused(format!("invalid OCI index: {}", json_error(&error))))?;
         let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
         annotations.extend(index.annotations);
@@ -270,7 +268,7 @@ fn is_index(text: &[u8]) -> bool {
         #[serde(default)]
         manifests: Option<IgnoredAny>,
     }
-    husk_api::internal::go_json::from_slice(text, crate::oci::DOCUMENT).is_ok_and(|document: Document| {
+    husk_api::go_json::from_slice(text, crate::oci::DOCUMENT).is_ok_and(|document: Document| {
         Descriptor::new(&document.media_type, Digest::of(text), 0).is_index()
             || document.media_type.is_empty() && document.manifests.is_some()
     })

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use husk_util::internal::{ReceiveWindow, Uplink};
+use husk_util::{ReceiveWindow, Uplink};
 use hyper::header::{AUTHORIZATION, CONTENT_RANGE, HeaderMap, HeaderValue, LOCATION, RANGE};
 use hyper::{Method, StatusCode};
 use tokio::runtime::Runtime;

@@ -25,7 +25,7 @@ pub(super) fn reuse(dir: &Path, blob: Digest, to: &Path) -> io::Result<bool> {
         linked => linked?,
     }
     let is_intact = match Digest::of_file(to) {
-        Err(error) if husk_util::internal::is_disk_fault(&error) => false,
+        Err(error) if husk_util::is_disk_fault(&error) => false,
         found => found? == blob,
     };
     if !is_intact {

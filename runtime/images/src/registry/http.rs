@@ -11,10 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use husk_util::internal::ReceiveWindow;
-use husk_util::internal::http_client::full;
-use husk_util::internal::proxy::ProxyRules;
-use husk_util::internal::task;
+use husk_util::http_client::full;
+use husk_util::proxy::ProxyRules;
+use husk_util::{ReceiveWindow, task};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{Method, Request, StatusCode, Uri};
@@ -114,7 +113,7 @@ impl Client {
         for (name, default) in [
             (HOST, HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]).ok()),
             (ACCEPT, Some(HeaderValue::from_static("*/*"))),
-            (USER_AGENT, Some(HeaderValue::from_static(husk_util::internal::USER_AGENT))),
+            (USER_AGENT, Some(HeaderValue::from_static(husk_util::USER_AGENT))),
             (AUTHORIZATION, credentials),
             (PROXY_AUTHORIZATION, forwarder.and_then(|proxy| proxy.authorization().cloned())),
         ] {

@@ -8,8 +8,9 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
-use husk_api::internal::go_json::{self, Shape};
-use husk_util::internal::text;
+use husk_api::go_json;
+use husk_api::go_json::Shape;
+use husk_util::text;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
@@ -84,7 +85,6 @@ struct Entry {
 
 impl Keyring {
     /// Returns an empty keyring that runs the credential helpers of the files that are added to it.
-    #[doc(hidden)]
     pub fn with_helpers() -> Self {
         Self { helper_policy: Helpers::Run, ..Self::default() }
     }

@@ -51,7 +51,7 @@ impl Offer {
         }
 
         let text = registry.tagged(&tag_of(manifest)).await?.unwrap_or_default();
-        let listing = husk_api::internal::go_json::from_slice::<Manifest>(&text, DOCUMENT);
+        let listing = husk_api::go_json::from_slice::<Manifest>(&text, DOCUMENT);
         let layers = listing.map(|listing| listing.layers).unwrap_or_default();
         Ok(Self(layers.into_iter().filter(|layer| layer.media_type == PACKED).collect()))
     }
@@ -86,9 +86,9 @@ impl Offer {
             Err(_) => return Ok(()),
         };
 
-        let unpacked = partial.restart().and_then(|()| {
-            husk_update::internal::unpack(File::open(packed.path())?, &base, blob.size, &mut Appender(partial))
-        });
+        let unpacked = partial
+            .restart()
+            .and_then(|()| husk_update::unpack(File::open(packed.path())?, &base, blob.size, &mut Appender(partial)));
         // A failure of the disk recurs in the caller's download, which reports it.
         let _ = packed.discard();
         let _ = unpacked.or_else(|_| partial.restart());

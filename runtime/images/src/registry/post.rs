@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use husk_util::internal::Uplink;
+use husk_util::Uplink;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;

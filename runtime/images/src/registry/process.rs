@@ -11,8 +11,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use husk_engine::Image;
-use husk_engine::internal::Child;
+use husk_engine::{Child, Image};
 use rustix::process::{Resource, Rlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -85,7 +84,7 @@ pub fn run_pull_worker() -> ExitCode {
             if request.is_confined {
                 // A rule needs its directory to exist. The pull reports the cause if it does not.
                 let _ = crate::ImageStore::at(&request.store).create_dirs();
-                husk_confine::internal::confine_puller(&request.store, &request.trusted_keys);
+                husk_confine::confine_puller(&request.store, &request.trusted_keys);
             }
             request.run_until(None, &mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done)
         }

@@ -1,11 +1,11 @@
 //! The configured proxy, for requests to registries and update servers.
 
-use husk_util::internal::Uplink;
+use husk_util::Uplink;
 #[cfg(feature = "pull")]
-use husk_util::internal::proxy::{Proxy, ProxyRules, ProxySource};
+use husk_util::proxy::{Proxy, ProxyRules, ProxySource};
 use serde::{Deserialize, Serialize};
 
-/// A copy of [`husk_util::internal::OwnProxy`] that can be passed to a puller.
+/// A copy of [`husk_util::OwnProxy`] that can be passed to a puller.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProxySettings {
     http: String,

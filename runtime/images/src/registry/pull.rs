@@ -94,17 +94,6 @@ impl Pull {
         image: &Reference,
         registries: &Registries,
         keys: &Keyring,
-    ) -> Result<Self, PullFailure> {
-        Self::with_access(store, image, registries, keys, &RegistryAccess::default())
-    }
-
-    /// Like [`new`](Self::new), with the node's uplink, mirrors and client certificates.
-    #[doc(hidden)]
-    pub fn with_access(
-        store: &ImageStore,
-        image: &Reference,
-        registries: &Registries,
-        keys: &Keyring,
         access: &RegistryAccess,
     ) -> Result<Self, PullFailure> {
         let mirrored = access.mirrored(image);
@@ -143,7 +132,7 @@ impl Pull {
         let identity = access.client_certificates.get(image.registry()).map(|path| {
             let bytes = files::read(path, MAX_IDENTITY_BYTES);
             let wrong = |error| node(format!("husk.registryClientCertificates: {}: {error}", path.display()));
-            bytes.map(|bytes| husk_util::internal::pem::normalize(&bytes)).map_err(wrong)
+            bytes.map(|bytes| husk_util::pem::normalize(&bytes)).map_err(wrong)
         });
 
         let mut keys = keys.clone();
@@ -168,7 +157,7 @@ impl Pull {
             proxy: ProxySettings::from_uplink(&uplink),
             mirror: None,
             #[cfg(target_os = "linux")]
-            is_confined: husk_confine::internal::is_confined(),
+            is_confined: husk_confine::is_confined(),
             #[cfg(not(target_os = "linux"))]
             is_confined: false,
         })
@@ -215,7 +204,7 @@ impl Pull {
     /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
     pub(crate) async fn run_in_process(self) -> Result<Imported, Failure> {
         let (cancel_guard, cancelled) = oneshot::channel();
-        let done = husk_engine::task::spawn_blocking(move || self.run_until(Some(cancelled), &mut |_| {})).await;
+        let done = husk_util::task::spawn_blocking(move || self.run_until(Some(cancelled), &mut |_| {})).await;
         drop(cancel_guard);
         done?
     }

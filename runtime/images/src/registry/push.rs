@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use husk_util::internal::{check_size, read_limited};
+use husk_util::{check_size, read_limited};
 use hyper::Method;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use url::Url;
@@ -25,16 +25,6 @@ use crate::{Digest, Reference};
 /// Timeout for a request that uploads a blob. The response follows the last byte.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Pushes the image `name` of a bundle to the registry in that name, and returns the digest that its tag then has.
-///
-/// # Errors
-/// Fails if the bundle has no such image, or if the registry is unreachable or rejects it.
-pub fn push(bundle: &Bundle, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Digest, PullFailure> {
-    let pushed = push_with_deltas(bundle, name, registries, keys, &[])?;
-    pushed.warning.iter().for_each(|warning| tracing::warn!("{warning}"));
-    Ok(pushed.digest)
-}
-
 /// The result of a push.
 pub struct Pushed {
     /// The digest that the image's tag has.
@@ -43,19 +33,12 @@ pub struct Pushed {
     pub warning: Option<String>,
 }
 
-/// Like [`push`], with deltas against the tags `bases`. Without any, they are the preceding tags of the repository.
-pub fn push_with_deltas(
-    bundle: &Bundle,
-    name: &Reference,
-    registries: &Registries,
-    keys: &Keyring,
-    bases: &[String],
-) -> Result<Pushed, PullFailure> {
-    push_with_access(bundle, name, registries, keys, bases, &RegistryAccess::default())
-}
-
-/// Like [`push_with_deltas`], with the client certificates of `access`.
-pub fn push_with_access(
+/// Pushes the image `name` of a bundle to the registry in that name, with deltas against the tags `bases`. Without any,
+/// they are the preceding tags of the repository.
+///
+/// # Errors
+/// Fails if the bundle has no such image, or if the registry is unreachable or rejects it.
+pub fn push(
     bundle: &Bundle,
     name: &Reference,
     registries: &Registries,

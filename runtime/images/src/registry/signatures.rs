@@ -32,7 +32,7 @@ pub(super) async fn latest(
     // The names are unverified, but only select where a signature of the pinned content is searched.
     for tag in signed_tags(&own, image, manifest).into_iter().take(MAX_TAGS) {
         let Some(text) = registry.tagged(&tag).await? else { continue };
-        let index: Index = husk_api::internal::go_json::from_slice(&text, DOCUMENT).unwrap_or_default();
+        let index: Index = husk_api::go_json::from_slice(&text, DOCUMENT).unwrap_or_default();
         if is_signed(&index.annotations) {
             return Ok(index.annotations);
         }

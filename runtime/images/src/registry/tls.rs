@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use husk_util::internal::tls::crypto_provider;
-use husk_util::internal::tls::{self, Chain, Servers};
+use husk_util::tls;
+use husk_util::tls::{Chain, Servers, crypto_provider};
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};

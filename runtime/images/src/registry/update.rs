@@ -3,10 +3,9 @@
 use std::io;
 use std::path::Path;
 
-use husk_util::internal::{METERED_FILE, Uplink};
+use husk_util::{METERED_FILE, Uplink};
 
-use crate::HttpFile;
-use crate::internal::METERED_DOWNLOADS;
+use crate::{HttpFile, METERED_DOWNLOADS};
 
 /// Opens the URL of an update at `offset`.
 ///

@@ -26,7 +26,6 @@ impl ImageStore {
     }
 
     /// Returns the manifest digest of the image that a name stands for in a pod, if the store has it.
-    #[doc(hidden)]
     pub fn find_for_pod(&self, shipment: Option<&Shipment>, name: &str) -> Option<Digest> {
         match shipment.zip(name.parse::<Reference>().ok()).map(|(shipment, name)| self.bound(shipment, &name)) {
             Some(Ok(Bound::To(images))) => images.last().copied(),

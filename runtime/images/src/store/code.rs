@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 
-use husk_engine::internal::is_release_1_code;
-use husk_engine::{ENGINE_VERSION, PrecompiledCode};
+use husk_engine::{ENGINE_VERSION, PrecompiledCode, is_release_1_code};
 
 use super::ImageStore;
 use crate::Digest;

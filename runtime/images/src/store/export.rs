@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::spare;
+use husk_util::spare;
 
 use super::ImageStore;
 use crate::digest::{Digest, Hashing};

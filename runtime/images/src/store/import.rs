@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
 use husk_engine::{Image, ImageError, Metering};
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use husk_engine::internal::with_release_1_modules;
 use husk_engine::{Image, ImageConfig};
 
 use super::{ImageStore, LeasedImage, Opened, resolve};
@@ -111,7 +110,7 @@ impl ImageStore {
             None => return Ok(None),
         };
         let image = Image::open_with(path, config)?.with_stop_signal(stop_signal);
-        Ok(Some(with_release_1_modules(image, &self.release_1_modules(record))))
+        Ok(Some(image.with_release_1_modules(&self.release_1_modules(record))))
     }
 
     fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {

@@ -3,14 +3,13 @@
 //! A parity file covers one sector of a blob. On ext4, a whole copy also covers the blob's inode and a sector that cannot
 //! be written.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use husk_util::internal::spare::{self, Removal};
-use husk_util::internal::{lost_found, separate_inode};
+use husk_util::spare::Removal;
+use husk_util::{lost_found, separate_inode, spare};
 
 use super::ImageStore;
 use crate::digest::Digest;

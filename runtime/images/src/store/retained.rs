@@ -9,7 +9,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use husk_engine::Image;
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 
 use super::ImageStore;
 use crate::digest::Digest;
@@ -22,7 +22,6 @@ const MAX_SIZE: u64 = 64 << 20;
 
 impl ImageStore {
     /// Replaces the list with these digests of uploads, shipments and manifests, one per line. Calls must not overlap.
-    #[doc(hidden)]
     pub fn retain_uploads(&self, digests: &str) -> Result<(), StoreError> {
         if !self.folder().exists() || self.retained_uploads().is_ok_and(|current| current == digests) {
             return Ok(());
@@ -41,7 +40,6 @@ impl ImageStore {
 
     /// Returns the SHA-256 of the modules that a list of digests refers to, in the format of
     /// [`retain_uploads`](Self::retain_uploads). A digest may also be that of a module itself.
-    #[doc(hidden)]
     pub fn listed_modules(&self, digests: &str) -> Result<Vec<[u8; 32]>, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;

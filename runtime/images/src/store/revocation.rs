@@ -28,7 +28,7 @@ impl ImageStore {
     /// Returns the paths of the trusted keys, if they are known. A settings document may replace them at any time.
     pub(crate) fn trusted_keys(&self) -> Option<Vec<PathBuf>> {
         let own = self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.paths.clone();
-        Some(managed_keys_or(own, husk_util::internal::parent_dir(self.folder())))
+        Some(managed_keys_or(own, husk_util::parent_dir(self.folder())))
     }
 
     /// Returns the manifest digest of a stored image, and the keys that are known to have signed it.

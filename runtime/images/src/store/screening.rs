@@ -6,7 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_util::internal::pem::{self, Block};
+use husk_util::pem;
+use husk_util::pem::Block;
 
 use crate::files;
 use crate::layout::is_layout;

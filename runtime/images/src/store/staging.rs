@@ -5,7 +5,7 @@ use std::io::{self, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 use tempfile::TempDir;
 
 use crate::digest::{Digest, Hashing};

@@ -62,13 +62,11 @@ impl UploadFormat {
 
 impl ImageStore {
     /// Returns the free space on the store's file system, in bytes.
-    #[doc(hidden)]
     pub fn free_space(&self) -> Option<u64> {
         self.folder().ancestors().find_map(|dir| Disk::from_path(dir).ok()).map(|disk| disk.available)
     }
 
     /// Copies exactly `size` bytes into the staging directory. `name` is for error messages.
-    #[doc(hidden)]
     pub fn receive(&self, name: &Path, size: u64, input: &mut dyn Read) -> Result<Received, StoreError> {
         let staging = Staging::begin(self)?;
         let (digest, received) = staging.copy(input.take(size.saturating_add(1)), u64::MAX, name)?;
@@ -80,7 +78,6 @@ impl ImageStore {
     }
 
     /// Imports the image of the file or directory `name` from a stream, which must have this digest and size.
-    #[doc(hidden)]
     pub fn import_upload(
         &self,
         name: &Path,
@@ -142,7 +139,6 @@ impl ImageStore {
     }
 
     /// Returns whether the store has an intact upload of this file.
-    #[doc(hidden)]
     pub fn has_upload(&self, name: &Path, digest: Digest) -> Result<bool, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
@@ -162,7 +158,6 @@ impl ImageStore {
     }
 
     /// Removes the uploads that a crash has interrupted.
-    #[doc(hidden)]
     pub fn remove_interrupted_uploads(&self) -> Result<(), StoreError> {
         if self.staging().read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
             let _lock = self.lock_exclusive()?;
@@ -190,7 +185,7 @@ pub fn pack_directory(dir: &Path, omitted: &Omitted) -> io::Result<(File, Digest
 
 /// Writes the archive of a directory, and returns its digest and size.
 fn pack(dir: &Path, omitted: &Omitted, output: &mut dyn io::Write) -> io::Result<(Digest, u64)> {
-    husk_util::internal::check_size(files::dir_size(dir), MAX_UPLOADED_ARCHIVE)?;
+    husk_util::check_size(files::dir_size(dir), MAX_UPLOADED_ARCHIVE)?;
 
     let mut writer = Hashing::new(output);
     write_tar(dir, omitted, &mut writer)?;

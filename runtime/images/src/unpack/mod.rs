@@ -14,7 +14,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path};
 
-use husk_util::internal::with_message;
+use husk_util::with_message;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use tar::EntryType;

@@ -4,7 +4,7 @@ use std::fs;
 
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
-use husk_images::bundle::{self, Bundle, BundleError, Plan, Trust, sign};
+use husk_images::bundle::{self, BuildOptions, Bundle, BundleError, Plan, Trust, sign};
 
 use crate::bundles::support::{Fixture, fake_compile, file, key, pod};
 
@@ -65,7 +65,7 @@ fn directory_text_and_layout_images_are_bundled() {
     let metering = Metering::Epochs;
     let plan =
         Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &fake_compile };
-    let bundle = bundle::build(plan, &fixture.path("all.tar")).expect("a bundle");
+    let bundle = bundle::build(plan, &BuildOptions::default(), &fixture.path("all.tar")).expect("a bundle");
     let summary = bundle.summary(&Trust::default()).expect("right");
     for image in &summary.images {
         let code: Vec<_> = image.code.iter().map(|code| (&*code.target, &*code.metering)).collect();
@@ -101,7 +101,7 @@ fn invalid_input_is_reported_and_nothing_is_written() {
     for (name, files, wanted) in cases {
         let pods = files.iter().map(|(name, text)| (file(name, text), fixture.path("manifests"))).collect();
         let plan = Plan { name, pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
-        let message = match bundle::build(plan, &fixture.path("edge.tar")) {
+        let message = match bundle::build(plan, &BuildOptions::default(), &fixture.path("edge.tar")) {
             Ok(_) => panic!("build succeeded, expected: {wanted}"),
             Err(error) => error.to_string(),
         };
@@ -113,7 +113,8 @@ fn invalid_input_is_reported_and_nothing_is_written() {
     let targets = [Target::Riscv64];
     let plan =
         Plan { name: "edge", pods, images: &table, targets: &targets, metering: Metering::Fuel, compile: &compile };
-    let error = bundle::build(plan, &fixture.path("edge.tar")).err().expect("refused").to_string();
+    let error =
+        bundle::build(plan, &BuildOptions::default(), &fixture.path("edge.tar")).err().expect("refused").to_string();
     assert!(error.contains("app.wasm: cannot be compiled for riscv64: not that one"), "{error}");
 }
 
@@ -132,7 +133,8 @@ fn build_overwrites_only_layouts() {
         let pods = vec![(file("a.yaml", &pod("a", "app")), fixture.path("."))];
         let plan =
             Plan { name: "edge", pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
-        let error: BundleError = bundle::build(plan, &fixture.path(to)).err().expect("refused");
+        let error: BundleError =
+            bundle::build(plan, &BuildOptions::default(), &fixture.path(to)).err().expect("refused");
         assert!(error.to_string().contains(wanted), "{error}");
     }
     assert_eq!(fs::read_to_string(fixture.path("photos/cat.png")).expect("there"), "purr");

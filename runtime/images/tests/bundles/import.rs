@@ -6,8 +6,9 @@ use std::fs;
 use husk_api::manifest::{Catalog, Review, ServedKind};
 use husk_engine::{ENGINE_VERSION, Metering, Target};
 use husk_images::ImageTable;
-use husk_images::bundle::{ForNode, Plan, Signed, Trust, build, installed, remove, sign, take};
-use husk_images::internal::{InstalledContents, Installer};
+use husk_images::bundle::{
+    BuildOptions, ForNode, InstalledContents, Installer, Plan, Signed, Trust, build, installed, remove, sign, take,
+};
 use serde_json::json;
 
 use crate::bundles::support::{BundleDir, Fixture, blob_path, fake_compile, file, key, pod};
@@ -259,7 +260,7 @@ fn series_of_imports_parses_each_bundle_once() {
         let pods = vec![(file("a.yaml", &pod(pod_name, name)), fixture.path("."))];
         let plan = Plan { name, pods, images: &images, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
         let path = fixture.path(&format!("{name}-{pod_name}.tar"));
-        build(plan, &path).expect("a bundle");
+        build(plan, &BuildOptions::default(), &path).expect("a bundle");
 
         let (_, effect) = installer.import(&path, &Trust::default()).expect("imported");
         (catalog.0.take(), effect.conflicts())

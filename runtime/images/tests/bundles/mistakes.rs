@@ -2,7 +2,7 @@
 
 use husk_engine::Metering;
 use husk_images::ImageTable;
-use husk_images::bundle::{Plan, Trust, build};
+use husk_images::bundle::{BuildOptions, Plan, Trust, build};
 
 use crate::bundles::support::{Fixture, fake_compile, file, pod};
 
@@ -17,7 +17,7 @@ fn misplaced_key_does_not_replace_the_installed_bundle() {
     let pods = vec![(file("one.yaml", &text), fixture.path("."))];
     let plan =
         Plan { name: "edge", pods, images: &images, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
-    build(plan, &fixture.path("second.tar")).expect("a bundle");
+    build(plan, &BuildOptions::default(), &fixture.path("second.tar")).expect("a bundle");
 
     let error = fixture.import(&fixture.path("second.tar"), &Trust::default()).expect_err("a mistake").to_string();
     assert!(error.contains("move it to metadata.annotations"), "{error}");

@@ -5,7 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_engine::{Metering, Target};
-use husk_images::bundle::{self, Bundle, BundleError, ForNode, Plan, PodFile, PrivateKey, TakenBundle, Trust};
+use husk_images::bundle::{
+    self, BuildOptions, Bundle, BundleError, ForNode, Plan, PodFile, PrivateKey, TakenBundle, Trust,
+};
 use husk_images::{Digest, ImageStore, ImageTable};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -54,7 +56,7 @@ impl Fixture {
         let path = self.path(to);
         let plan =
             Plan { name: "edge", pods, images: &table, targets, metering: Metering::Fuel, compile: &fake_compile };
-        bundle::build(plan, &path).expect("a bundle");
+        bundle::build(plan, &BuildOptions::default(), &path).expect("a bundle");
         path
     }
 

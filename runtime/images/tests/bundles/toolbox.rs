@@ -4,7 +4,7 @@ use std::fs;
 
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
-use husk_images::bundle::{self, Plan, Trust};
+use husk_images::bundle::{self, BuildOptions, Plan, Trust};
 
 use crate::bundles::support::{Fixture, fake_compile, file};
 
@@ -29,7 +29,9 @@ fn toolbox_is_included_when_needed() {
         let (pods, targets) = (vec![(file("p.yaml", &pod), fixture.path("."))], &[Target::Aarch64]);
         let plan =
             Plan { name: "edge", pods, images: &images, targets, metering: Metering::Fuel, compile: &fake_compile };
-        let summary = bundle::build(plan, &fixture.path("edge.tar")).expect("a bundle").summary(&Trust::default());
+        let summary = bundle::build(plan, &BuildOptions::default(), &fixture.path("edge.tar"))
+            .expect("a bundle")
+            .summary(&Trust::default());
         let summary = summary.expect("a summary");
         let toolbox = summary.images.iter().find(|image| image.name.contains("toolbox"));
         assert_eq!(toolbox.map(|toolbox| toolbox.code.len()), is_needed.then_some(1), "{image} {fields}");

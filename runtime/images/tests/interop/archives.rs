@@ -81,10 +81,10 @@ async fn sources_contain_compressed_archives() {
     node.file("stick/one.tar.gz", &gzip(&Image::module("one").archive("1.0")));
     node.file("stick/two.tar.zst", &zstd(&Image::module("two").archive("2.0")));
     let config = ImagesConfig { sources: vec![ImageSource::Folder(node.path("stick"))], ..ImagesConfig::default() };
-    let images = Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default());
+    let images = Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default(), Default::default());
     let context = PullContext::with(Keyring::default());
     for name in ["ex.test/a:2", "one:1.0", "two:2.0"] {
-        images.ensure(name, &node.path("pods"), PullPolicy::IfNotPresent, &context).await.expect(name);
+        images.ensure(name, None, &node.path("pods"), PullPolicy::IfNotPresent, &context, &mut None).await.expect(name);
     }
     assert_eq!(node.names(), ["docker.io/library/one:1.0", "docker.io/library/two:2.0", "ex.test/a:2"]);
 }

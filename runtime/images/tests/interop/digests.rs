@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Metering;
-use husk_images::bundle::{self, BundleError, ForNode, Plan, PodFile, PrivateKey, Trust};
+use husk_images::bundle::{self, BuildOptions, BundleError, ForNode, Plan, PodFile, PrivateKey, Trust};
 use husk_images::{ImageSource, ImageTable, Images, ImagesConfig, Keyring, PullContext};
 
 use crate::interop::server::{Response, Server};
@@ -27,7 +27,7 @@ fn build_bundle(node: &Node, name: &str, image: &Image) -> Result<PathBuf, Bundl
     let pods = vec![(PodFile { name: "a.yaml".into(), text }, node.path("."))];
     let compile = |_, _, _: &[u8]| Err("there is no target".into());
     let plan = Plan { name: "edge", pods, images: &images, targets: &[], metering: Metering::Fuel, compile: &compile };
-    bundle::build(plan, &node.path("bundle.tar")).map(|bundle| bundle.path().to_owned())
+    bundle::build(plan, &BuildOptions::default(), &node.path("bundle.tar")).map(|bundle| bundle.path().to_owned())
 }
 
 #[test]
@@ -55,11 +55,11 @@ async fn pinned_image_outlives_its_source() {
     let (node, image) = (Node::new(), Image::module("app").in_index());
     let stick = node.file("stick/a.tar", &image.archive("ex.test/a:1"));
     let config = ImagesConfig { sources: vec![ImageSource::Folder(node.path("stick"))], ..ImagesConfig::default() };
-    let images = Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default());
+    let images = Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default(), Default::default());
     let (name, base, context) = (pinned(&image), node.path("pods"), PullContext::with(Keyring::default()));
-    images.ensure(&name, &base, PullPolicy::IfNotPresent, &context).await.expect("pulled");
+    images.ensure(&name, None, &base, PullPolicy::IfNotPresent, &context, &mut None).await.expect("pulled");
     fs::remove_file(stick).expect("removed");
-    images.ensure(&name, &base, PullPolicy::Never, &context).await.expect("stored");
+    images.ensure(&name, None, &base, PullPolicy::Never, &context, &mut None).await.expect("stored");
 }
 
 #[test]

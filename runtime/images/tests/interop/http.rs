@@ -5,9 +5,8 @@ use std::net::{TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use husk_images::HttpFile;
-use husk_images::internal::{Poster, open_update};
-use husk_util::internal::{OwnProxy, Uplink};
+use husk_images::{HttpFile, Poster, open_update};
+use husk_util::{OwnProxy, Uplink};
 use tokio_rustls::rustls::{ServerConnection, StreamOwned};
 
 use crate::interop::server::{Response, Server};

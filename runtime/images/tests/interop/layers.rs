@@ -3,7 +3,7 @@
 use std::fs;
 
 use husk_images::ImageTable;
-use husk_images::bundle::{self, Plan, PodFile};
+use husk_images::bundle::{self, BuildOptions, Plan, PodFile};
 use serde_json::json;
 
 use crate::interop::support::{CONFIG, Image, Node, TAR, gzip, module, tar, zstd};
@@ -127,7 +127,9 @@ fn pushed_artifact_is_bundled() {
         metering: husk_engine::Metering::default(),
         compile: &|_, _, _| Err("no target".into()),
     };
-    let summary = bundle::build(plan, &node.path("edge.tar")).expect("built").summary(&bundle::Trust::default());
+    let summary = bundle::build(plan, &BuildOptions::default(), &node.path("edge.tar"))
+        .expect("built")
+        .summary(&bundle::Trust::default());
     assert_eq!(summary.expect("valid").images[0].name, "ex.test/a:1");
 }
 

@@ -101,11 +101,14 @@ async fn long_retry_after_suspends_pulls() {
         });
         let (node, name) = (Node::new(), server.name());
         let config = ImagesConfig { registries: Some(insecure(&name)), ..ImagesConfig::default() };
-        let images = Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default());
+        let images =
+            Images::new(ImageTable::new([]), config, &node.path("data"), Metering::default(), Default::default());
         let context = PullContext::with(Keyring::default());
         for _ in 0..3 {
-            let error =
-                images.ensure(&name, &node.path("pods"), PullPolicy::Always, &context).await.expect_err("failed");
+            let error = images
+                .ensure(&name, None, &node.path("pods"), PullPolicy::Always, &context, &mut None)
+                .await
+                .expect_err("failed");
             assert!(error.message.contains("status 429; it accepts requests again after 600 s"), "{error}");
         }
         assert_eq!(server.requests("/manifests/").len(), 1);

@@ -135,7 +135,8 @@ impl Node {
     }
 
     pub(crate) fn pull_with(&self, name: &str, registries: &Registries) -> Result<Imported, PullFailure> {
-        Pull::new(&self.store(), &name.parse().expect("a name"), registries, &Keyring::default())?.run(&mut |_| {})
+        Pull::new(&self.store(), &name.parse().expect("a name"), registries, &Keyring::default(), &Default::default())?
+            .run(&mut |_| {})
     }
 }
 

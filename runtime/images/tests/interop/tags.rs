@@ -1,9 +1,8 @@
 //! Tag lists with several pages, from which a push selects the bases of its deltas.
 
 use husk_engine::Metering;
-use husk_images::bundle::{self, Bundle, Plan, PodFile};
-use husk_images::internal::push_with_deltas;
-use husk_images::{ImageTable, Keyring};
+use husk_images::bundle::{self, BuildOptions, Bundle, Plan, PodFile};
+use husk_images::{ImageTable, Keyring, RegistryAccess};
 
 use crate::interop::server::{Response, Server};
 use crate::interop::support::{Node, insecure, module};
@@ -29,10 +28,17 @@ fn push(pages: impl Fn(u32) -> Response + Send + 'static) -> (Server, Option<Str
         metering: Metering::Fuel,
         compile: &|_, _, _| Err("no target needs code".into()),
     };
-    bundle::build(plan, &node.path("app.tar")).expect("a bundle");
+    bundle::build(plan, &BuildOptions::default(), &node.path("app.tar")).expect("a bundle");
 
     let bundle = Bundle::open(&node.path("app.tar")).expect("opened");
-    let pushed = push_with_deltas(&bundle, &name.parse().expect("a name"), &insecure(&name), &Keyring::default(), &[]);
+    let pushed = husk_images::push(
+        &bundle,
+        &name.parse().expect("a name"),
+        &insecure(&name),
+        &Keyring::default(),
+        &[],
+        &RegistryAccess::default(),
+    );
     (server, pushed.expect("pushed").warning)
 }
 

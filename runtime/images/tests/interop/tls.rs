@@ -6,7 +6,7 @@ use std::{env, thread};
 
 use base64::Engine as _;
 use husk_images::{Imported, Registries, RegistryConfig};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;

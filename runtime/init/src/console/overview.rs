@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use husk_api::internal::json::{items, text};
+use husk_api::json::{items, text};
 use husk_update::{RELEASE_FILE, Release};
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use husk_agent::internal::serial_ports;
+use husk_agent::serial_ports;
 
 use crate::journal::terminals;
 use crate::settings::{self, Board, Console};

@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
-use husk_agent::internal::NETWORK_UNPROVEN;
+use husk_agent::NETWORK_UNPROVEN;
 use husk_node::host::uplink::{InterfaceStatus, NetworkStatus};
-use husk_util::internal::METERED_FILE;
+use husk_util::METERED_FILE;
 
 use super::address::Address;
 use super::interface::Interface;
@@ -115,7 +115,7 @@ impl Manager {
             let wake = expiries.chain(retry).chain(warn_at).chain(self.trial.deadline()).min();
             let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             drop(step);
-            husk_util::internal::trim_stack();
+            husk_util::trim_stack();
 
             if let Ok(event) = events.recv_timeout(timeout) {
                 self.handle(event);
@@ -319,8 +319,10 @@ impl Manager {
 
     /// Publishes the state for the agent and passes it to the time client, if it has changed.
     fn publish(&mut self) {
-        let mut status = NetworkStatus::default();
-        status.interfaces = self.interfaces.iter().map(Interface::status).collect();
+        let mut status = NetworkStatus {
+            interfaces: self.interfaces.iter().map(Interface::status).collect(),
+            ..NetworkStatus::default()
+        };
         if let Some(wifi) = &self.settings.wifi {
             // A radio that is missing is listed too, so that the reason is visible.
             if self.wifi_error.is_some() && !status.interfaces.iter().any(|interface| interface.wireless) {

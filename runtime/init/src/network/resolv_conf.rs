@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::{Durability, FileMode, Replacement};
 
 pub(crate) const PATH: &str = "/etc/resolv.conf";
 

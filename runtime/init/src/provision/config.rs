@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use husk_agent::Configuration;
-use husk_agent::internal::{merge_files, serial_ports};
-use husk_api::internal::Spelling;
-use husk_slots::internal::try_read_fat_file;
+use husk_agent::{Configuration, merge_files, serial_ports};
+use husk_api::Spelling;
+use husk_slots::try_read_fat_file;
 
 use super::partition;
 use crate::paths::CONFIG;

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use husk_agent::internal::{settings_annotations, settings_secret};
-use husk_api::internal::json::text;
+use husk_agent::{settings_annotations, settings_secret};
+use husk_api::json::text;
 use husk_api::replica::SETTINGS_NAMESPACE;
-use husk_images::internal::MAX_DOCUMENT_BYTES;
-use husk_util::internal::read_file_limited;
+use husk_images::bundle::MAX_DOCUMENT_BYTES;
+use husk_util::read_file_limited;
 use serde_json::json;
 
 use crate::journal::log;

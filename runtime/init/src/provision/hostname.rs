@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use husk_util::internal::{is_disk_fault, spare};
+use husk_util::{is_disk_fault, spare};
 
 use crate::journal::log;
 use crate::network;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use husk_agent::Configuration;
 use husk_images::bundle::pods_dir;
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 use serde_json::Value;
 
 use crate::journal::log;

@@ -7,11 +7,10 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use husk_agent::Configuration;
-use husk_agent::internal::{CREDENTIAL_FILES, check_credentials, check_pod_file};
+use husk_agent::{CREDENTIAL_FILES, Configuration, check_credentials, check_pod_file};
+use husk_images::Digest;
 use husk_images::bundle::Trust;
-use husk_images::internal::digest;
-use husk_util::internal::{Durability, FileMode, Replacement, read_file_limited, spare};
+use husk_util::{Durability, FileMode, Replacement, read_file_limited, spare};
 
 use crate::journal::{self, log};
 use crate::network;
@@ -112,7 +111,7 @@ impl Setup {
         for name in std::mem::take(&mut self.files) {
             let is_deferred = name == join::FILE || name.starts_with("bundles/") || name.starts_with("pods/");
             let content = if is_deferred { Ok(Vec::new()) } else { check_name(&name).and_then(|()| read_file(&name)) };
-            let line = format!("{} {name}\n", digest(content.as_deref().unwrap_or_default()));
+            let line = format!("{} {name}\n", Digest::of(content.as_deref().unwrap_or_default()));
 
             if let Err(cause) = content {
                 self.note(&name, Err(cause));
@@ -314,7 +313,7 @@ fn store(name: &str, content: &[u8]) -> io::Result<()> {
     let target = Path::new(DATA).join(name);
     fs::create_dir_all(target.with_file_name(""))?;
     spare::update_existing(&target, || Replacement::new(&target, FileMode::PRIVATE, Durability::New).write(content))?;
-    husk_util::internal::sync_dir(Path::new(paths::DATA))
+    husk_util::sync_dir(Path::new(paths::DATA))
 }
 
 /// Overwrites and removes a file or a directory.

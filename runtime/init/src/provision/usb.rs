@@ -1,14 +1,13 @@
 //! Imports bundles, a join file, a system update and settings from the `husk` directory of a USB drive when it is
 //! plugged in or found at boot.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use husk_images::internal::{MANAGED_KEYS, digest};
-use husk_util::internal::{is_disk_fault, spare};
+use husk_images::{Digest, MANAGED_KEYS};
+use husk_util::{is_disk_fault, spare};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::journal::log;
@@ -112,7 +111,7 @@ fn keys_stamp() -> String {
     let files = own.chain([agent_data_dir().join(MANAGED_KEYS)]);
     let mut keys = Vec::from_iter(files.filter_map(|path| fs::read(path).ok()));
     keys.sort();
-    digest(&keys.concat()).hex()
+    Digest::of(&keys.concat()).hex()
 }
 
 fn is_join_file(path: &Path) -> bool {

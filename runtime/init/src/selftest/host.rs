@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use husk_node::host::peripherals::config::PeripheralSettings;
-use husk_util::internal::is_noexec;
+use husk_util::is_noexec;
 
 use super::peripherals::{self, Status};
 use super::{Report, machine, storage};

@@ -16,7 +16,7 @@ pub(super) fn test(report: &mut Report) {
     report.check("kernel", judge_kernel(&rustix::system::uname().release().to_string_lossy()));
 
     let page = rustix::param::page_size() >> 10;
-    let address_space = husk_engine::internal::address_space_size().div_ceil(1 << 30);
+    let address_space = husk_engine::address_space_size().div_ceil(1 << 30);
     report.info("memory", format_args!("pages of {page} KiB, and {address_space} GiB of address space"));
 }
 

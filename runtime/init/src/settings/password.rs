@@ -4,7 +4,7 @@
 
 use std::num::NonZeroU32;
 
-use husk_util::internal::text::base64;
+use husk_util::text::base64;
 use ring::digest::SHA256_OUTPUT_LEN;
 use ring::pbkdf2;
 

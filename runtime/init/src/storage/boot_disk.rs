@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use husk_slots::internal::{DiskId, Partition};
+use husk_slots::{DiskId, Partition};
 
 use crate::journal::log;
 use crate::storage::disks;

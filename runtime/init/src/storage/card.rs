@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use husk_slots::internal::{BUILD_ID, BootGuard, Partition, Partitions, read_fat_file};
-use husk_slots::layout;
+use husk_slots::{BUILD_ID, BootGuard, Partition, Partitions, layout, read_fat_file};
 use husk_update::Slot;
 
 use crate::storage::boot_disk::BootDisk;

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::Path;
 use std::{io, thread};
 
-use husk_slots::internal::Partitions;
+use husk_slots::Partitions;
 use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
 
 use crate::journal::log;
@@ -54,7 +54,7 @@ pub(crate) fn partition(device: &Path) {
 
 fn rewrite_table(disk: &Path, device: &Path, start: u64, disk_size: u64) -> io::Result<()> {
     let disk = File::options().read(true).write(true).open(disk)?;
-    if !husk_slots::internal::grow_with_sectors(&disk, start, disk_size, disks::sector_size(device))? {
+    if !husk_slots::grow(&disk, start, disk_size, disks::sector_size(device))? {
         return Ok(());
     }
 

@@ -12,8 +12,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_slots::internal::{DiskId, NEW_DATA, Partitions, checksums, find_firmware};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_slots::{DiskId, NEW_DATA, Partitions, checksums, find_firmware};
+use husk_util::{Durability, FileMode, Replacement};
 use rustix::fs::{ext4_ioc_resize_fs, ioctl_getflags, statvfs, syncfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 

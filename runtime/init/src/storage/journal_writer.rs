@@ -18,8 +18,8 @@ pub(crate) fn start() {
                 thread::sleep(Duration::from_secs(1));
                 let _step = Step::start("journal");
                 // A failing card floods the log, and only a write reports that the partition has become read-only.
-                let may_write = written < MAX_FILE_SIZE
-                    || husk_util::internal::refuses_writes(std::path::Path::new(crate::paths::DATA));
+                let may_write =
+                    written < MAX_FILE_SIZE || husk_util::refuses_writes(std::path::Path::new(crate::paths::DATA));
                 written += if may_write { write() } else { 0 };
             }
             clock::save();

@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::Path;
 
-use husk_util::internal::data_dir::{ENTRIES, Label};
-use husk_util::internal::lost_found;
+use husk_util::data_dir::{ENTRIES, Label};
+use husk_util::lost_found;
 
 /// The board's own entries of the encrypted directory that can return. The last is the agent's data directory.
 const KNOWN: [&str; 6] = ["board.yaml", "hostname", "credentials", "pods", "volumes", "husk"];

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use husk_util::internal::remove_tree;
+use husk_util::remove_tree;
 
 use crate::journal::log;
 use crate::paths;
@@ -20,7 +20,7 @@ pub(crate) const KEY_DEPTH: usize = 3;
 /// Makes the next boot erase the data.
 pub(crate) fn request() -> io::Result<()> {
     File::create(paths::partition_root().join(REQUEST))?;
-    husk_util::internal::sync_dir(paths::partition_root())
+    husk_util::sync_dir(paths::partition_root())
 }
 
 /// Erases the mounted partition if that has been requested.

@@ -6,8 +6,7 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use husk_slots::BootState;
-use husk_slots::internal::{BootGuard, Partition, Partitions, Pristine, label, label_offset, write_label};
+use husk_slots::{BootGuard, BootState, Partition, Partitions, Pristine, label, label_offset, write_label};
 use husk_update::{Slot, Slots};
 use rustix::fs::{Advice, fadvise};
 

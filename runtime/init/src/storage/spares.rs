@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use husk_util::internal::{is_disk_fault, lost_found, separate_inode, spare};
+use husk_util::{is_disk_fault, lost_found, separate_inode, spare};
 
 use crate::journal::log;
 use crate::paths::DATA;

@@ -1,13 +1,12 @@
 //! Access to the files of a slot. The compiler and most modules are kept there, because a file in the initramfs would always occupy RAM.
 
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use husk_engine::internal::installed_compiler;
+use husk_engine::installed_compiler;
 use husk_update::{Slot, Slots as _};
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount_change, unmount};
 
@@ -79,8 +78,7 @@ fn require_intact(watchdog: &Watchdog) {
     let listed = fs::read_to_string(settings::DIGESTS).unwrap_or_default();
     let is_intact = |(digest, name): &(&str, &str)| {
         watchdog.report_progress();
-        fs::read(Path::new(RUNNING).join(name))
-            .is_ok_and(|content| husk_images::internal::digest(&content).hex() == *digest)
+        fs::read(Path::new(RUNNING).join(name)).is_ok_and(|content| husk_images::Digest::of(&content).hex() == *digest)
     };
 
     if let Some((_, name)) = listed.lines().filter_map(|line| line.split_once("  ")).find(|entry| !is_intact(entry)) {

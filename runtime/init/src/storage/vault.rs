@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-use husk_util::internal::{Durability, FileMode, Replacement, is_disk_fault, lost_found, separate_inode};
+use husk_util::{Durability, FileMode, Replacement, is_disk_fault, lost_found, separate_inode};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
@@ -112,7 +112,7 @@ pub(crate) fn encrypt_copy(root: &Path) -> io::Result<PathBuf> {
 }
 
 fn read_blob(path: &Path) -> io::Result<Vec<u8>> {
-    husk_util::internal::read_file_limited(path, 2048)
+    husk_util::read_file_limited(path, 2048)
 }
 
 /// Writes a file durably, unless it already has this content.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 
 use super::sntp::Kiss;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 
 /// Minimum interval between two polls. RFC 4330 forbids less than 15 s.
 const MIN_INTERVAL: Duration = Duration::from_secs(16);

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use husk_agent::Configuration;
 use husk_core::eviction::Pressure;
-use husk_engine::internal::{AheadCompiler, COMPILER_PROGRAM, PendingModule};
-use husk_engine::{Image, ImageError};
-use husk_images::ImageStore;
-use husk_images::internal::images_for_engine;
+use husk_engine::{AheadCompiler, COMPILER_PROGRAM, Image, ImageError, PendingModule};
+use husk_images::{ImageStore, images_for_engine};
 use husk_node::host::machine;
 use husk_update::{Error, Host as _, Slot};
 use tokio::runtime::{Builder, Runtime};
@@ -84,8 +82,8 @@ fn prepare(slot: Slot, engine: &str, configuration: &Configuration) -> Result<Op
 /// Returns the compiler at `program` with the agent's limits and cache.
 async fn open(configuration: &Configuration, program: &Path) -> Result<AheadCompiler, Error> {
     let compiler = configuration.compiler(program.to_owned(), Vec::new());
-    let engine = configuration.kubelet_settings(configuration.kubelet_config(&agent_data_dir())).engine;
-    let cache_dir = engine.config.cache_dir.clone().unwrap_or_default();
+    let engine = configuration.kubelet_config(&agent_data_dir()).engine();
+    let cache_dir = engine.cache_dir.clone().unwrap_or_default();
 
     AheadCompiler::new(compiler, &cache_dir, &engine).await.map_err(Error::io("the update's compiler"))
 }

@@ -9,9 +9,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use husk_slots::internal::KERNEL_FILE;
-use husk_update::internal::FIRMWARE_ACTIONS;
-use husk_update::{Error, Reply, Slot};
+use husk_slots::KERNEL_FILE;
+use husk_update::{Error, FIRMWARE_ACTIONS, Reply, Slot};
 
 use self::database::{Databases, Refusal};
 use self::program::Program;

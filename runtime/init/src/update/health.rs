@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
-use husk_agent::internal::pod_health;
+use husk_agent::pod_health;
 use husk_node::host::uplink;
 use husk_update::{Checks, Observation};
 use serde_json::Value;

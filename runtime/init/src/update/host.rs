@@ -138,7 +138,7 @@ impl Host for BoardHost {
 
 #[cfg(feature = "pull")]
 fn open_url(url: &str, offset: u64) -> io::Result<Source> {
-    let file = husk_images::internal::open_update(url, offset, &configuration().uplink())?;
+    let file = husk_images::open_update(url, offset, &configuration().uplink())?;
     Ok(Source { size: file.size(), reader: Box::new(file) })
 }
 

@@ -1,14 +1,12 @@
 //! Starts update workers for the agent, which has no access to the card itself.
 
-use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
-use husk_update::internal::WORKER_SOCKET;
-use husk_update::{RunDir, WORKER_SUBCOMMAND};
+use husk_update::{RunDir, WORKER_SOCKET, WORKER_SUBCOMMAND};
 
 use super::worker::ON_STANDARD_INPUT;
 use crate::journal::log;

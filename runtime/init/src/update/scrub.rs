@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use husk_slots::internal::checksums;
+use husk_slots::checksums;
 use husk_update::{Operation, Phase};
 use rustix::fs::{Advice, fadvise};
 

@@ -5,8 +5,7 @@ use std::io::{self, BufRead as _, Read as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use husk_update::internal::FIRMWARE_ACTIONS;
-use husk_update::{Error, Operation, Reply, RunDir};
+use husk_update::{Error, FIRMWARE_ACTIONS, Operation, Reply, RunDir};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal};
 

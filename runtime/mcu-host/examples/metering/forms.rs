@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ed25519_dalek::{Signer as _, SigningKey};
 use husk_images::ImageTable;
 use husk_images::bundle::PodFile;
-use husk_mcu_host::internal::build_with_native;
+use husk_mcu_host::build;
 use husk_mcu_wire::bundle::{self, ALIGNMENT, Bundle, SIGNATURE};
 use husk_mcu_wire::manifest::{Manifest, Module};
 use husk_mcu_wire::{Board, List};
@@ -76,7 +76,7 @@ impl Form {
         fs::write(&path, guest)?;
         let files = [PodFile { name: "pod.yaml".into(), text: POD.into() }];
         let images = ImageTable::new([("guest".into(), path)]);
-        let built = build_with_native(board, "compute", &files, &images, &|_| self == Self::Native, &mut |_, _| {})?;
+        let built = build(board, "compute", &files, &images, &|_| self == Self::Native, &mut |_, _| {})?;
         ensure!(built.errors.is_empty() && built.rejected.is_empty(), "{:?} {:?}", built.errors, built.rejected);
         Ok(built.bundle)
     }
@@ -100,7 +100,7 @@ impl Form {
         let engine = config.target("pulley32").and_then(|config| Engine::new(config));
         let mut code =
             engine.and_then(|engine| engine.precompile_module(binary)).map_err(|error| anyhow!("{error:#}"))?;
-        husk_mcu_host::internal::convert_for_firmware(&mut code)?;
+        husk_mcu_host::convert_for_firmware(&mut code)?;
         Ok(code)
     }
 }

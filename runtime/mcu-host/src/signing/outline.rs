@@ -1,7 +1,7 @@
 //! Separates the part of a module that is compiled for a board from the facts that stay on its gateway.
 
 use anyhow::{Context as _, Result, anyhow};
-use husk_engine::internal::{demangle, lower_atomics};
+use husk_engine::{demangle, lower_atomics};
 use wasmparser::{KnownCustom, Name, NameSectionReader, Operator, Parser, Payload};
 
 /// Maximum number of functions of a valid module. The name section is not validated.

@@ -1,8 +1,9 @@
 //! Shows the pods of a board's bundle in its API. They can be read and deleted, like static pods.
 
 use anyhow::Result;
-use husk_api::internal::json::is_terminating;
-use husk_api::internal::node_marks::{self, BOARD_BUNDLE};
+use husk_api::json::is_terminating;
+use husk_api::node_marks;
+use husk_api::node_marks::BOARD_BUNDLE;
 use husk_apiserver::{PODS, Shared, StorageError};
 use husk_mcu_wire::manifest;
 use husk_mcu_wire::message::{PodAdmissionState, Request, Running, Subject};

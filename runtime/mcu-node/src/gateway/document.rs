@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use husk_api::internal::json::items;
+use husk_api::json::items;
 use husk_api::k8s;
 use husk_apiserver::Shared;
 use husk_core::spec::PodMeta;
@@ -14,9 +14,8 @@ use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::bundle::{self, ALIGNMENT, Bundle};
 use husk_mcu_wire::manifest::{self, Command, Manifest};
 use husk_mcu_wire::{Board, List, SECTOR, node};
-use husk_node::Process;
-use husk_node::internal::Remote;
-use husk_util::internal::{Backoff, hex};
+use husk_node::{Process, Remote};
+use husk_util::{Backoff, hex};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
@@ -193,7 +192,7 @@ pub(super) async fn prepare(target: Target, remote: Remote, object: Shared) -> P
         };
         Ok(Document { bundle, images: Arc::new(images) })
     };
-    husk_engine::task::spawn_blocking(encode).await.map_err(|error| unsupported(error.to_string()))?
+    husk_util::task::spawn_blocking(encode).await.map_err(|error| unsupported(error.to_string()))?
 }
 
 fn write(target: Target, pod: &k8s::Pod, label: &str, mut source: SignedCode<'_>) -> Result<Arc<[u8]>, Obstacle> {

@@ -7,7 +7,7 @@ use husk_apiserver::{Involved, NODES};
 use husk_core::event::{Event, EventKind};
 use husk_mcu_wire::message::{Cause, NodeEvent, Summary};
 use husk_mcu_wire::node::Hello;
-use husk_util::internal::hex;
+use husk_util::hex;
 use serde_json::Value;
 use tokio::time::Instant;
 

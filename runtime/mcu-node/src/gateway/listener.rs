@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ed25519_dalek::SigningKey;
 use husk_mcu_wire::node::channel;
-use husk_util::internal::{SmallMap, hex};
+use husk_util::{SmallMap, hex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

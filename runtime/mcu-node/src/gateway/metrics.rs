@@ -16,7 +16,6 @@ const MIN_WINDOW: Duration = Duration::from_secs(2);
 
 impl Handle {
     /// Returns the previous and the latest sample of the usage, with the objects of the pods on the board.
-    #[doc(hidden)]
     pub fn samples(&self) -> Option<(NodeUsage, NodeUsage, Vec<Shared>)> {
         let live = self.live();
         Some((live.previous_usage.clone()?, live.usage.clone()?, live.pods.values().cloned().collect()))

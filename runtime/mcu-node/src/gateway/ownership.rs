@@ -5,11 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::json::items;
-use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
-use husk_apiserver::{Involved, Key, NODES, NodeCondition, Objects, StorageError};
+use husk_api::json::items;
+use husk_apiserver::{ACKNOWLEDGE_LOSS, Involved, Key, NODES, NodeCondition, Objects, StorageError};
 use husk_core::event::EventKind;
-use husk_util::internal::hex;
+use husk_util::hex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
-use husk_api::internal::json::{has_finished, is_terminating, items};
-use husk_api::internal::placeholder::is_placeholder;
+use husk_api::json::{has_finished, is_terminating, items};
+use husk_api::placeholder::is_placeholder;
 use husk_apiserver::{Involved, Key, NODES, PODS, Scope, Shared};
 use husk_core::event::EventKind;
 use husk_mcu_wire::admission::Resource;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::json::{has_finished, items};
+use husk_api::json::{has_finished, items};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

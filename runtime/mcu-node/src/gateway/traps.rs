@@ -3,7 +3,7 @@
 use husk_api::k8s;
 use husk_core::spec::PullPolicy;
 use husk_mcu_wire::node::v3::TRACE;
-use husk_node::internal::Remote;
+use husk_node::Remote;
 use serde_json::Value;
 
 use super::status::LISTS;
@@ -36,5 +36,5 @@ async fn resolve(message: String, pod: &Value, name: &str, remote: &Remote) -> O
     let command = container.command.clone().unwrap_or_default();
     let args = container.args.clone().unwrap_or_default();
     let read = move || Some(code::name_functions(&message, &found.image.program(&command, &args).ok()?.0));
-    husk_engine::task::spawn_blocking(read).await.ok()?
+    husk_util::task::spawn_blocking(read).await.ok()?
 }

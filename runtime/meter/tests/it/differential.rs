@@ -1,7 +1,6 @@
 //! Compares rewritten modules with the originals: results, traps, memories, globals and fuel.
 
-use husk_meter::internal::instrument_with_interval;
-use husk_meter::{MAX_REPORT_INTERVAL, instrument};
+use husk_meter::{MAX_REPORT_INTERVAL, instrument, instrument_with_interval};
 use wasmparser::{Parser, Payload, Validator, WasmFeatures};
 use wasmtime::{Extern, Func, Instance, Module, Result, Store, Trap, Val};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::{InstanceRef, PodUid};
 use husk_core::{Action, Input, Instant, Node};
-use husk_engine::internal::Consumption;
+use husk_engine::Consumption;
 use husk_timeline::{Recorder, Timeline};
 use jiff::Timestamp;
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use husk_core::io::{Outcome, Trap};
 use husk_core::termination_message;
-use husk_engine::internal::{self, ReadyFlag, Warning};
-use husk_engine::{Container, Line, Stream};
+use husk_engine::{Container, Line, ReadyFlag, Stream, Warning};
 use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
@@ -18,14 +17,14 @@ const MAX_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Delivers a stop signal, once the container has had its first time slice to set up its handlers.
 pub(crate) fn signal(container: &Container, name: &str) {
-    if internal::had_first_slice(container) {
+    if container.had_first_slice() {
         return deliver(container, name);
     }
 
     let container = container.clone();
     let name = name.to_owned();
-    husk_engine::task::spawn(async move {
-        internal::wait_for_first_slice(&container, MAX_SIGNAL_DELAY).await;
+    husk_util::task::spawn(async move {
+        container.wait_for_first_slice(MAX_SIGNAL_DELAY).await;
         deliver(&container, &name);
     });
 }
@@ -40,7 +39,7 @@ fn deliver(container: &Container, name: &str) {
 
 /// Waits for a container to exit, and passes each of its warnings to `report` before returning.
 pub(crate) async fn wait_with_warnings(container: &Container, mut report: impl FnMut(Warning)) -> Outcome {
-    let mut warnings = internal::warnings(container);
+    let mut warnings = container.warnings();
     let mut reported = 0;
     let mut outcome = None;
     loop {
@@ -74,13 +73,13 @@ pub(crate) fn exit_message(container: &Container, outcome: Outcome, policy: Mess
     let mut message = termination_message::from_file(container.termination_message());
     if message.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
         // A backtrace would displace the guest's own message.
-        let lines = internal::guest_lines(container);
+        let lines = container.guest_lines();
         let lines: Vec<_> =
             lines.iter().map(|line| [&*line.text, if line.partial { "" } else { "\n" }].concat()).collect();
         message = termination_message::from_log(lines.iter().map(String::as_str));
     }
     if message.is_empty() && matches!(outcome, Outcome::Trap(Trap::Unreachable) | Outcome::Code(GO_PANIC)) {
-        message = panic_message(internal::guest_lines(container));
+        message = panic_message(container.guest_lines());
     }
     termination_message::join(&reason(container.detail()), &message)
 }
@@ -156,7 +155,7 @@ impl ExecFailure {
 
 /// Runs a command in the container's context. Dropping the future kills the command.
 pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<(), ExecFailure> {
-    match internal::ready_flag(container, command) {
+    match container.ready_flag(command) {
         Some(ReadyFlag::Ready) => return Ok(()),
         Some(ReadyFlag::NotReady) => return Err(ExecFailure::failed("guest has not reported ready")),
         Some(ReadyFlag::NotImported) => {
@@ -167,8 +166,8 @@ pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<()
         None => {}
     }
 
-    let mut exec = container.start_exec(command).await.map_err(|failure| match failure {
-        internal::StartFailure::Transient(message) => ExecFailure::Transient(message),
+    let mut exec = container.exec(command).await.map_err(|failure| match failure {
+        husk_engine::StartError::Transient(message) => ExecFailure::Transient(message),
         other => ExecFailure::NotRun(other.to_string()),
     })?;
     let done = exec.wait().await;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use husk_api::container_names;
 use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::{Container, Log, LogConfig};
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 
@@ -71,7 +71,6 @@ impl Instance {
     }
 
     /// Returns the signal that stops the instance.
-    #[doc(hidden)]
     pub fn stop_signal(&self) -> String {
         self.stop_signal.clone().unwrap_or_else(|| "SIGTERM".into())
     }

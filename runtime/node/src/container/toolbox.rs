@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use husk_core::spec::PullPolicy;
-use husk_engine::internal::{LoadedCode, Requester};
-use husk_engine::{Engine, Image, ImageError, ToolboxSource};
+use husk_engine::{Engine, Image, ImageError, LoadedCode, Requester, ToolboxSource};
 use husk_images::{ImageTable, Images, Keyring, PullContext, ResolvedImage, TOOLBOX};
 use tokio::sync::OnceCell;
 
@@ -50,13 +49,14 @@ impl Toolbox {
     /// that is an unrelated or older image, returns the one that ships with this program.
     async fn find(&self) -> Option<(Image, Option<ResolvedImage>)> {
         let context = PullContext::with(Keyring::default());
-        let named = self.images.ensure(TOOLBOX, &self.data_dir, PullPolicy::Never, &context).await.ok();
+        let named =
+            self.images.ensure(TOOLBOX, None, &self.data_dir, PullPolicy::Never, &context, &mut None).await.ok();
         if let Some(named) = named.filter(|named| named.image.declares_commands()) {
             return Some((named.image.clone(), Some(named)));
         }
         let data_dir = self.data_dir.clone();
         let open = move || Image::open(ImageTable::new([]).resolve(TOOLBOX, &data_dir).ok()?).ok();
-        let shipped = husk_engine::task::spawn_blocking(open).await.ok()??;
+        let shipped = husk_util::task::spawn_blocking(open).await.ok()??;
         shipped.declares_commands().then_some((shipped, None))
     }
 }

@@ -4,19 +4,14 @@
 use std::sync::Arc;
 use std::time;
 
-use husk_core::internal::MemoryLimit;
 use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
+use husk_core::shortage::MemoryLimit;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
-use husk_engine::internal::{
-    LoadedCode, StaleCode, Warning, create_container, exceeded_limit, had_first_slice, has_exited, profile_container,
-    wait_for_first_slice,
-};
-use husk_engine::{Container, StartError};
-use husk_images::internal::is_shell_in_builtin;
-use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
-use husk_util::internal::{inherit, monitor};
+use husk_engine::{Container, LoadedCode, StaleCode, StartError, Warning};
+use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs, is_shell_in_builtin};
+use husk_util::{inherit, monitor};
 use k8s_openapi::api::core::v1::PodSpec;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -86,7 +81,7 @@ impl Driver {
             let mut cause = None;
             let found = async {
                 let name = kept.as_deref().unwrap_or(&image);
-                let found = images.ensure_pinned(name, pin, &base, policy, &pull_context, &mut cause).await?;
+                let found = images.ensure(name, pin, &base, policy, &pull_context, &mut cause).await?;
                 if pin.is_some_and(|pin| pin.digest.to_string() != found.id) {
                     let message =
                         format!("Running the file {image}, not the module that was applied; run `husk apply`");
@@ -180,7 +175,7 @@ impl Driver {
         let engine = self.engine.clone();
         let collection = async move {
             let warning = images.collect_and_report(needed_images).await;
-            husk_engine::task::detach(move || _ = engine.remove_code(stale));
+            husk_util::task::detach(move || _ = engine.remove_code(stale));
             TaskResult::Collected(warning)
         };
         self.spawn_task(inherit(monitor("image-gc", collection)));
@@ -225,28 +220,28 @@ impl Driver {
         self.spawn_task(async move {
             let deadline = time::Instant::now() + MAX_SIDECAR_DELAY;
             for sidecar in sidecars {
-                wait_for_first_slice(&sidecar, deadline.saturating_duration_since(time::Instant::now())).await;
+                sidecar.wait_for_first_slice(deadline.saturating_duration_since(time::Instant::now())).await;
             }
 
             let version = deps.references_version();
-            let failed = |message| StartError { reason: "CreateContainerError", message };
             let mut create = Box::pin(async {
                 let prepared = match start.may_block() {
-                    true => {
-                        threads.try_run(move || start.config(&deps)).await.map_err(|error| failed(error.to_string()))?
-                    }
+                    true => threads
+                        .try_run(move || start.config(&deps))
+                        .await
+                        .map_err(|error| StartError::Create(error.to_string()))?,
                     false => start.config(&deps),
                 };
-                let Prepared { config, attachment, mut options, view, user, variables } = prepared?;
+                let Prepared { config, mut options, view, user, variables } = prepared?;
                 if is_shell_in_builtin(&config.image, &config.command) {
                     options.command_source = Some(toolbox.clone());
                 }
 
-                let container = create_container(&engine, config, Some(attachment), options, log).await?;
+                let container = engine.create_with(config, options, log).await?;
                 container.set_toolbox(toolbox);
-                profile_container(&container, name);
+                container.profile_as(name);
                 if let Some(view) = view {
-                    husk_engine::task::spawn(update_view_while_running(container.clone(), view));
+                    husk_util::task::spawn(update_view_while_running(container.clone(), view));
                 }
                 Ok(Created { container, user, variables })
             });
@@ -260,7 +255,7 @@ impl Driver {
                 let _ = sender.send(TaskResult::Input(event));
             };
             let result = hung::wait_for(create.as_mut(), &threads, &cancelled, &warn).await;
-            let result = result.unwrap_or_else(|| Err(failed(hung::MESSAGE.into())));
+            let result = result.unwrap_or_else(|| Err(StartError::Create(hung::MESSAGE.into())));
             TaskResult::Created { instance, version, result }
         });
     }
@@ -273,7 +268,7 @@ impl Driver {
             let output = self.logs.output(&instance.pod, &sidecar.name)?;
             output.instances.borrow().running().cloned()
         });
-        running.filter(|sidecar| !had_first_slice(sidecar)).collect()
+        running.filter(|sidecar| !sidecar.had_first_slice()).collect()
     }
 
     pub(super) fn handle_create_result(
@@ -282,12 +277,13 @@ impl Driver {
         version: u64,
         result: Result<Created, StartError>,
     ) {
-        self.charge_directories(&instance.pod, husk_engine::internal::take_new_roots(&self.engine));
+        self.charge_directories(&instance.pod, self.engine.take_new_roots());
         let slot = self.instances.remove(&instance);
         let Created { container, user, variables } = match result {
             Ok(created) => created,
-            Err(StartError { reason, message, .. }) => {
-                self.handle_input(Input::StartFailed { instance: instance.clone(), reason: reason.into(), message });
+            Err(error) => {
+                let (reason, message) = (error.reason().into(), error.to_string());
+                self.handle_input(Input::StartFailed { instance: instance.clone(), reason, message });
                 self.schedule_retry(&instance.pod, Some(&instance.container));
                 if version != self.deps.references_version() {
                     self.handle_input(Input::TryAgain { pod: instance.pod });
@@ -327,7 +323,7 @@ impl Driver {
 
         let log = self.logs.output(&instance.pod, &instance.container).unwrap_or_default().log;
         let sender = self.result_sender.clone();
-        husk_engine::task::spawn(async move {
+        husk_util::task::spawn(async move {
             tokio::select! {
                 () = checkpoint => container.start(),
                 _ = container.wait() => {}
@@ -345,7 +341,7 @@ impl Driver {
                 never = findings.follow_reports(&instance, &log, container.first_line(), reported) => match never {},
             };
             let message = instance::exit_message(&container, outcome, policy);
-            let limit = exceeded_limit(&container).unwrap_or(MemoryLimit::Own);
+            let limit = container.exceeded_limit().unwrap_or(MemoryLimit::Own);
             let _ = sender.send(TaskResult::Exited { instance, outcome, message, limit });
         });
     }
@@ -457,11 +453,11 @@ impl Driver {
         work: impl Future<Output = TaskResult> + Send + 'static,
     ) -> AbortHandle {
         let sender = self.result_sender.clone();
-        let task = husk_engine::task::spawn(async move {
+        let task = husk_util::task::spawn(async move {
             tokio::select! {
                 _ = container.wait() => {}
                 result = work => {
-                    if !has_exited(&container) {
+                    if !container.has_exited() {
                         let _ = sender.send(result);
                     }
                 }

@@ -48,9 +48,7 @@ impl Driver {
         let mut pod_dirs: HashMap<PodUid, PodDirs> = pods.map(entry).collect();
         for (instance, container) in self.running() {
             if let Some(pod_dirs) = pod_dirs.get_mut(&instance.pod) {
-                pod_dirs
-                    .containers
-                    .push((instance.container.to_string(), husk_engine::internal::scratch_paths(container).to_vec()));
+                pod_dirs.containers.push((instance.container.to_string(), container.scratch_paths().to_vec()));
             }
         }
         pod_dirs
@@ -87,8 +85,8 @@ impl Driver {
             }
             started.elapsed()
         };
-        husk_engine::task::spawn(async move {
-            let took = husk_engine::task::spawn_blocking(measure).await.unwrap_or_default();
+        husk_util::task::spawn(async move {
+            let took = husk_util::task::spawn_blocking(measure).await.unwrap_or_default();
             tokio::time::sleep(took * PAUSE_FACTOR).await;
             drop(measuring);
         });

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use husk_core::io::PodUid;
-use husk_engine::internal::FileThreads;
+use husk_engine::FileThreads;
 
 use super::{Driver, TaskResult};
 use crate::pod::directory::remove_stale;
@@ -53,7 +53,7 @@ impl Driver {
                 continue;
             }
             let (disks, sender) = (self.disks.clone(), self.result_sender.clone());
-            husk_engine::task::spawn(FileThreads::default().run(move || {
+            husk_util::task::spawn(FileThreads::default().run(move || {
                 let failing =
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
                 for (pod, message) in disks.finish_check(disk, pods.into_iter().filter_map(failing).collect()) {

@@ -1,10 +1,10 @@
 //! Stops containers, and reports their exits and the failures of their hooks.
 
 use husk_core::Input;
-use husk_core::internal::{self, MemoryLimit};
 use husk_core::io::{Hook, InstanceRef, Outcome};
 use husk_core::runtime::StopReason;
-use husk_engine::internal::{Consumption, StopCause, log_message, set_stop_cause};
+use husk_core::shortage::MemoryLimit;
+use husk_engine::{Consumption, StopCause};
 
 use super::{Driver, Slot};
 use crate::container::instance::{self, ExecFailure};
@@ -22,11 +22,11 @@ impl Driver {
         let signal = container.image_stop_signal().filter(|_| is_default).unwrap_or(signal);
 
         match self.node.stopping(self.now(), instance).map(|stopping| stopping.reason) {
-            Some(StopReason::LivenessProbe) => set_stop_cause(container, StopCause::LivenessProbe),
-            Some(StopReason::StartupProbe) => set_stop_cause(container, StopCause::StartupProbe),
+            Some(StopReason::LivenessProbe) => container.set_stop_cause(StopCause::LivenessProbe),
+            Some(StopReason::StartupProbe) => container.set_stop_cause(StopCause::StartupProbe),
             // Such a kill is no sign of a hang.
             _ if husk_core::signal::number(signal) == Some(husk_core::signal::KILL) => {}
-            _ => set_stop_cause(container, StopCause::Other),
+            _ => container.set_stop_cause(StopCause::Other),
         }
         instance::signal(container, signal);
     }
@@ -66,7 +66,7 @@ impl Driver {
             && !output.is_empty()
             && let Some(Slot::Running(container)) = self.instances.get(instance)
         {
-            log_message(container, &format!("{message}: {output}"));
+            container.log_message(&format!("{message}: {output}"));
         }
         self.handle_input(Input::Remark { instance: instance.clone(), reason: HOOK_FAILED.into(), message });
     }
@@ -107,6 +107,6 @@ impl Driver {
         }
 
         self.histories.input(now, &Input::Exited { instance: instance.clone(), outcome, message: message.clone() });
-        internal::handle_exit(&mut self.node, now, &instance, outcome, message, limit);
+        husk_core::handle_exit(&mut self.node, now, &instance, outcome, message, limit);
     }
 }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use husk_core::Input;
 use husk_core::cpu::Usage;
 use husk_core::io::{InstanceRef, PodUid};
-use husk_engine::internal::CompilerUsage;
-use husk_engine::{Container, MemoryUse};
+use husk_engine::{CompilerUsage, Container, MemoryUse};
 
 use super::{Driver, Slot, TaskResult};
 use crate::stats::usage::{ContainerUsage, PodResourceUsage};

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use husk_core::Input;
 use husk_core::eviction::EvictionConfig;
-use husk_core::internal::MemoryLimit;
 use husk_core::io::{Hook, InstanceRef, Outcome, PodUid};
-use husk_engine::internal::LoadedCode;
-use husk_engine::{Container, StartError};
+use husk_core::shortage::MemoryLimit;
+use husk_engine::{Container, LoadedCode, StartError};
 use husk_images::ResolvedImage;
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::oneshot;

@@ -12,10 +12,10 @@ use husk_core::event::EventKind;
 use husk_core::eviction::{
     EvictionConfig, EvictionManager, Observation, Observations, PodUsage, Pressure, Signal, Verdict,
 };
-use husk_core::internal::{Leftovers, Relief, Shared, Supply, Work, relief};
 use husk_core::io::PodUid;
 use husk_core::quantity::{Notation, Quantity};
-use husk_engine::internal::StaleCode;
+use husk_core::shortage::{Leftovers, Relief, Shared, Supply, Work, relief};
+use husk_engine::StaleCode;
 
 use super::disk_usage::PodDiskUsage;
 use super::{Driver, TaskResult};

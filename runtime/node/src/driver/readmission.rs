@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use husk_api::replica::RESTART_IF_EVICTED;
-use husk_core::internal::readmit_evicted;
+use husk_core::readmit_evicted;
 
 use super::Driver;
 

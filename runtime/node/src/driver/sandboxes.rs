@@ -8,7 +8,7 @@ use husk_core::io::PodUid;
 use husk_core::quantity::Quantity;
 use husk_core::resources::pod_limits;
 use husk_core::spec::ResourceList;
-use husk_engine::internal::{Warning, set_file_threads};
+use husk_engine::Warning;
 use husk_images::PullContext;
 use tokio::sync::Notify;
 
@@ -90,7 +90,7 @@ impl Driver {
             let warn = || drop(sender.send(TaskResult::SetUpDelayed(pod.clone())));
             let made = hung::wait_for(making.as_mut(), &threads, &cancelled, &warn).await.unwrap_or_else(|| {
                 let pod = pod.clone();
-                husk_engine::task::spawn(async move {
+                husk_util::task::spawn(async move {
                     drop(making.await);
                     let _ = sender.send(TaskResult::SetUpLate(pod));
                 });
@@ -146,7 +146,7 @@ impl Driver {
             local.sandbox.is_some() || matches!(local.operation, SandboxOperation::SettingUp { .. })
         });
         if !is_used {
-            husk_engine::task::detach(self.removal_of_files(pod));
+            husk_util::task::detach(self.removal_of_files(pod));
         }
     }
 
@@ -190,7 +190,7 @@ impl Driver {
                 local.share = self.node.spec(&pod).map(|spec| {
                     let mut share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
                     self.config.limits.memory_qos.reserve(&share, spec);
-                    set_file_threads(&mut share, local.file_threads.clone());
+                    share.set_file_threads(local.file_threads.clone());
                     share
                 });
                 Input::SandboxReady { pod: pod.clone(), attempt, ips }
@@ -239,7 +239,7 @@ impl Driver {
                 self.result_sender.clone(),
                 pod.clone(),
             );
-            husk_engine::task::spawn(async move {
+            husk_util::task::spawn(async move {
                 if let Some(message) = overflow.await {
                     let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
                 }

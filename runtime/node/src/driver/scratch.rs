@@ -40,7 +40,7 @@ impl Driver {
         let pod_dirs = self.pod_dirs(culprits.iter());
         let machine = self.deps.machine.clone();
         let sender = self.result_sender.clone();
-        drop(husk_engine::task::spawn_blocking(move || {
+        drop(husk_util::task::spawn_blocking(move || {
             let _permit = permit;
             let space = machine.scratch_space(Signal::NodefsAvailable);
             let Some(space) = space.filter(|space| space.is_exhausted()) else { return };

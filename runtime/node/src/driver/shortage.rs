@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::eviction::{Observation, Signal, Verdict};
-use husk_core::internal::{CacheLimits, Leftovers, POD_BYTES, Relief, Shared, Supply, Work, relief};
 use husk_core::io::InstanceRef;
-use husk_engine::internal::{Counted, had_first_slice};
+use husk_core::shortage::{CacheLimits, Leftovers, POD_BYTES, Relief, Shared, Supply, Work, relief};
+use husk_engine::Counted;
 
 use self::compiling::Compiling;
 use self::ending::Ending;
@@ -136,7 +136,7 @@ impl Driver {
             self.shortages.released_at = Some(now);
             self.release_logs(0);
             self.engine.unload_idle_code(0);
-            husk_engine::trim_heap();
+            husk_util::trim_heap();
 
             memory = self.memory_without_compilers();
             self.measure_supplies(memory);
@@ -187,7 +187,7 @@ impl Driver {
         let Shortages { supplies, starting, .. } = &mut self.shortages;
         starting.retain(|(instance, _, expiry)| match self.instances.get(instance) {
             _ if *expiry <= now => false,
-            Some(Slot::Running(container)) => !had_first_slice(container),
+            Some(Slot::Running(container)) => !container.had_first_slice(),
             slot => slot.is_some(),
         });
         starting.iter().for_each(|(_, need, _)| need.take_from(supplies));

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use husk_core::eviction::{EvictionConfig, Observation, Observations, Signal};
-use husk_core::internal::{CacheLimits, ScratchSpace};
 use husk_core::quantity::{Notation, Quantity};
+use husk_core::shortage::{CacheLimits, ScratchSpace};
 use husk_core::spec::ResourceList;
 
 use self::cgroup::ControlGroups;
@@ -145,7 +145,6 @@ fn parse_meminfo(meminfo: &str) -> Option<Observation> {
 }
 
 /// Returns the limits of the caches for this node's memory.
-#[doc(hidden)]
 pub fn cache_limits() -> CacheLimits {
     CacheLimits::for_memory(memory().map_or(u64::MAX, |memory| memory.capacity))
 }

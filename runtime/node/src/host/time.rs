@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{fs, io, mem};
 
-use husk_engine::certificate_time::TIME_UNKNOWN_FILE;
+use husk_util::certificate_time::TIME_UNKNOWN_FILE;
 use jiff::Timestamp;
 use rustix::time::{ClockId, Timespec, clock_settime};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,6 @@ const FILE: &str = "time.json";
 
 /// The origin of the clock's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum TimeSource {
     /// A time server.
     #[serde(rename = "NTP")]
@@ -35,7 +34,6 @@ pub enum TimeSource {
 /// The state of the wall clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TimeStatus {
     /// Whether the time comes from a reliable source. On a board it stays true until the next boot.
     pub known: bool,

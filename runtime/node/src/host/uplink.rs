@@ -11,7 +11,6 @@ const FILE: &str = "network.json";
 /// The state of a board's network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct NetworkStatus {
     /// Name of the preferred interface among those that have a link and an address.
     pub uplink: Option<String>,
@@ -24,7 +23,6 @@ pub struct NetworkStatus {
 /// The state of one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct InterfaceStatus {
     /// The kernel's name of the interface, such as `eth0`.
     pub name: String,

@@ -8,7 +8,6 @@ use ipnet::{IpNet, Ipv4Net};
 
 /// The network settings of a node. Start from `NetworkConfig::default()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NetworkConfig {
     /// The policy for traffic that leaves a pod and that no NetworkPolicy covers.
     pub egress: Egress,
@@ -30,7 +29,6 @@ pub struct NetworkConfig {
     /// NetworkPolicies still apply to the port of `secure_api`, or to port 443 without one.
     pub pod_api: Option<SocketAddr>,
     /// Whether the ports of pods have other numbers in the kernel, so that they never block a program of the host.
-    #[doc(hidden)]
     pub has_private_pod_ports: bool,
 }
 

@@ -8,9 +8,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Wea
 
 use husk_core::event::Event;
 use husk_core::io::PodUid;
-use husk_engine::Engine;
-use husk_engine::internal::LinkAddress;
 use husk_engine::net::{HttpClient, Network as _, Protocol};
+use husk_engine::{Engine, LinkAddress};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
@@ -52,7 +51,6 @@ pub(super) struct Shared {
 
 /// A port of a Service on which the node cannot listen, or whose pods serve another port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServiceProblem {
     /// The Service's namespace.
     pub namespace: String,

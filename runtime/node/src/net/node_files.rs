@@ -8,8 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use husk_api::Hostname;
-use husk_engine::Mount;
-use husk_engine::internal::DeferredFile;
+use husk_engine::{DeferredFile, Mount};
 use k8s_openapi::api::core::v1::{HostAlias, Pod, PodSpec};
 
 use super::CLUSTER_DOMAIN;

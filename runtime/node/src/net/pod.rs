@@ -2,16 +2,15 @@
 
 mod lookup;
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
+use std::{fmt, io};
 
 use husk_core::io::PodUid;
-use husk_engine::internal::{Ingress, UdpAccess, UdpGrant, UdpHostPort};
 use husk_engine::net::{Attachment, Network, Protocol, ProxyUse, Refused, Resolution, Route, ServerConfig, Traffic};
+use husk_engine::{Ingress, UdpAccess, UdpGrant, UdpHostPort};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::net::TcpSocket;
 

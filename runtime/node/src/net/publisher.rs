@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use husk_engine::internal::UdpHostPort;
+use husk_engine::UdpHostPort;
 use husk_engine::net::{Dispatch, Published, Selected};
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 
 use super::node::{NodeNetwork, ServiceProblem};
 use super::pod::PodNetwork;

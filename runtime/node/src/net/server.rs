@@ -26,9 +26,12 @@ pub(crate) fn config(pod: &Pod, container: &Container) -> Result<ServerConfig, S
             .map(Some)
             .ok_or_else(|| format!("annotation {name}: {text:?} is not valid; use a number from 1 to {max}"))
     };
-    let mut config = ServerConfig::default();
-    config.concurrency = annotation(CONCURRENCY, MAX_CONCURRENCY)?.unwrap_or(config.concurrency);
-    config.requests_per_instance = annotation(REQUESTS_PER_INSTANCE, u32::MAX)?.unwrap_or(config.requests_per_instance);
+    let defaults = ServerConfig::default();
+    let mut config = ServerConfig {
+        concurrency: annotation(CONCURRENCY, MAX_CONCURRENCY)?.unwrap_or(defaults.concurrency),
+        requests_per_instance: annotation(REQUESTS_PER_INSTANCE, u32::MAX)?.unwrap_or(defaults.requests_per_instance),
+        ..defaults
+    };
     let tcp = container.ports.iter().flatten().filter(|port| protocol(port.protocol.as_deref()) == Some(Protocol::Tcp));
     let mut ports: Vec<u16> = tcp.filter_map(|port| port_number(port.container_port)).collect();
     ports.sort_unstable();

@@ -7,7 +7,7 @@ use std::sync::{PoisonError, RwLock};
 use husk_api::{DEFAULT_NAMESPACE, NetworkObjects};
 use husk_core::selector::Labels;
 use husk_engine::net::Protocol;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use tokio::sync::watch;
 
 use super::config::NetworkConfig;

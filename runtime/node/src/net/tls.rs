@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use husk_engine::internal::{TlsCredentials, TlsDestination, TlsVolume};
+use husk_engine::{TlsCredentials, TlsDestination, TlsVolume};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-pub(crate) const ANNOTATION: &str = husk_api::internal::TLS_ANNOTATION;
+pub(crate) const ANNOTATION: &str = husk_api::TLS_ANNOTATION;
 /// The environment variable in which a guest finds the destinations, so that it can refuse to run without TLS.
 const VARIABLE: &str = "HUSK_TLS";
 /// Maximum number of destinations of a pod.

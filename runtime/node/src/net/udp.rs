@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::num::{NonZeroU8, NonZeroU16};
 
-pub(crate) use husk_engine::internal::UDP_ANNOTATION as ANNOTATION;
-use husk_engine::internal::UdpGrant;
+pub(crate) use husk_engine::UDP_ANNOTATION as ANNOTATION;
+use husk_engine::UdpGrant;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Weak;
 
-use husk_api::internal::{keys, mistakes};
 use husk_api::replica::is_replica_metadata;
-use husk_engine::internal::{Conventions, Warning};
+use husk_api::{keys, mistakes};
+use husk_engine::{Conventions, Warning};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::preflight::PreflightError;
@@ -55,7 +55,7 @@ pub fn annotation_errors(pod: &Pod) -> Vec<PreflightError> {
         add(format!("metadata.annotations[{}]", udp::ANNOTATION), error.to_string());
     }
     for (key, value) in annotations {
-        if let Some(problem) = husk_api::internal::trial::problem(key, value) {
+        if let Some(problem) = husk_api::trial::problem(key, value) {
             add(format!("metadata.annotations[{key}]"), problem.into());
         }
     }

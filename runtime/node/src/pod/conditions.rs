@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{SIMULATED_CONDITION, SIMULATED_REASON, VARIABLES_CONDITION, WORKING_CONDITION};
+use husk_api::trial::{SIMULATED_CONDITION, SIMULATED_REASON, VARIABLES_CONDITION, WORKING_CONDITION};
 use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
 use husk_core::io::PodUid;
 use husk_core::status::{Condition, ConditionStatus};
 use husk_release::WorkReport;
-use husk_util::internal::Allowance;
+use husk_util::Allowance;
 
 use crate::findings::{Finding, FindingKind};
 

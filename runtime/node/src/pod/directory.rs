@@ -31,7 +31,7 @@ pub(crate) fn remove_stale() {
         return;
     }
 
-    husk_engine::task::detach(|| {
+    husk_util::task::detach(|| {
         let Ok(_removing) = REMOVING.try_lock() else { return };
         let dirs = stale().clone();
         for dir in dirs.iter().filter(|dir| try_remove(dir).is_ok()) {
@@ -52,7 +52,7 @@ pub(crate) fn reuse(dir: &Path) {
 }
 
 fn try_remove(dir: &Path) -> std::io::Result<()> {
-    match husk_engine::remove_tree(dir) {
+    match husk_util::remove_tree(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }

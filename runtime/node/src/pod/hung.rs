@@ -4,8 +4,8 @@ use std::pin::{Pin, pin};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_api::internal::unused_volumes;
-use husk_engine::internal::FileThreads;
+use husk_api::unused_volumes;
+use husk_engine::FileThreads;
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::Notify;

@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use husk_core::spec::PullPolicy;
-use husk_engine::Engine;
-use husk_engine::internal::FileThreads;
+use husk_engine::{Engine, FileThreads};
 use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
@@ -117,7 +116,9 @@ async fn check_image(
     pull_context: &PullContext,
     engine: &Engine,
 ) -> Result<(), String> {
-    let found =
-        images.ensure(name, base, PullPolicy::IfNotPresent, pull_context).await.map_err(|error| error.to_string())?;
+    let found = images
+        .ensure(name, None, base, PullPolicy::IfNotPresent, pull_context, &mut None)
+        .await
+        .map_err(|error| error.to_string())?;
     engine.prepare(&found.image).await.map_err(|error| error.to_string())
 }

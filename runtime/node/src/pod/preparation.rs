@@ -5,8 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::PodUid;
-use husk_engine::Engine;
-use husk_engine::internal::LoadedCode;
+use husk_engine::{Engine, LoadedCode};
 use husk_images::{PullContext, ResolvedImage, exec_programs};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -60,7 +59,7 @@ pub(crate) async fn prepare(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &En
         let policy = core_spec.container(&container.name).map(|(_, it)| it.image_pull_policy).unwrap_or_default();
 
         let pin = super::module_pin(&pod.metadata, name);
-        let found = source.ensure_pinned(name, pin, base, policy, &context, &mut None).await;
+        let found = source.ensure(name, pin, base, policy, &context, &mut None).await;
         let found = found.map_err(|error| format!("cannot pull image {name:?}: {error}"))?;
         let code = toolbox.prepare(engine, &found.image, &exec_programs(container), &requester).await;
         let code = code.map_err(|error| format!("cannot compile image {name:?}: {error}"))?;

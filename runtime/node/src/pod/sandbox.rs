@@ -5,10 +5,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_engine::Quota;
-use husk_engine::internal::MemoryDir;
+use husk_engine::{MemoryDir, Quota};
 use husk_images::{Images, Keyring};
-use husk_util::internal::Interner;
+use husk_util::Interner;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -54,7 +53,7 @@ pub(crate) struct Sandbox {
     /// Whether the pod has a directory on the disk.
     pub(crate) is_on_disk: bool,
     /// The mailboxes of the containers.
-    pub(crate) mailboxes: std::sync::OnceLock<husk_engine::internal::Mailboxes>,
+    pub(crate) mailboxes: std::sync::OnceLock<husk_engine::Mailboxes>,
 }
 
 /// The node-wide dependencies that are needed to create pods and start their containers.
@@ -136,7 +135,7 @@ impl Sandbox {
         let pod = &*object.to_pod();
         let failed = |message: String| ("FailedCreatePodSandBox", message);
         // The steps below would fall back to the disk, or omit a file, for the rest of the pod's life.
-        husk_engine::internal::check_descriptors()
+        husk_util::check_descriptors()
             .map_err(|error| failed(format!("cannot open files for the pod: {error}; raise the agent's limit")))?;
 
         super::directory::reuse(dir);

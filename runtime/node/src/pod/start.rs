@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::{ContainerOptions, Conventions, FilePrivileges, Mailboxes, MemoryDir};
-use husk_engine::net::Attachment;
-use husk_engine::{ContainerConfig, Image, StartError};
+use husk_engine::{
+    ContainerConfig, ContainerOptions, Conventions, FilePrivileges, Image, Mailboxes, MemoryDir, StartError,
+};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
@@ -53,7 +53,6 @@ pub(crate) struct Start {
 /// The resolved configuration of an instance.
 pub(crate) struct Prepared {
     pub(crate) config: ContainerConfig,
-    pub(crate) attachment: Attachment,
     pub(crate) options: ContainerOptions,
     /// An ephemeral container's view of its target.
     pub(crate) view: Option<TargetView>,
@@ -85,7 +84,7 @@ impl Start {
 
     /// Resolves the configuration.
     pub(crate) fn config(self, deps: &NodeDeps) -> Result<Prepared, StartError> {
-        self.resolve(deps).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
+        self.resolve(deps).map_err(StartError::Config)
     }
 
     fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
@@ -167,6 +166,7 @@ impl Start {
         let deferred_files = sandbox.files.deferred();
         let deferred_dir = sandbox.account.clone().map(|account| account as Arc<dyn MemoryDir>);
         let options = ContainerOptions {
+            attachment: Some(attachment),
             conventions,
             privileges,
             command_source: None,
@@ -176,7 +176,7 @@ impl Start {
             deferred_dir,
             memory_dir,
         };
-        Ok(Prepared { config, attachment, options, view, user: run_as.shown, variables })
+        Ok(Prepared { config, options, view, user: run_as.shown, variables })
     }
 }
 

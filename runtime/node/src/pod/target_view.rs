@@ -9,8 +9,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_engine::Mount;
-use husk_engine::internal::{RawLine, next_raw_line, raw_lines};
+use husk_engine::{Mount, RawLine, next_raw_line, raw_lines};
 use jiff::Timestamp;
 
 use crate::container::logs::Output;

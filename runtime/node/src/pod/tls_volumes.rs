@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use husk_engine::internal::{TlsDestination, TlsVolume};
+use husk_engine::{TlsDestination, TlsVolume};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::sandbox::Sandbox;
@@ -29,6 +29,6 @@ impl TlsVolume for PodVolume {
     fn read(&self, file: &str) -> io::Result<String> {
         let sandbox = self.sandbox.upgrade().ok_or_else(|| io::Error::other("the pod has terminated"))?;
         let bytes = sandbox.volumes.read(&self.name, file)?;
-        Ok(husk_util::internal::pem::normalize(&bytes))
+        Ok(husk_util::pem::normalize(&bytes))
     }
 }

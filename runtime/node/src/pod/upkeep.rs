@@ -48,7 +48,7 @@ pub(crate) async fn wait_for_limit_exceeded(limits: Limits, sandbox: Weak<Sandbo
         tokio::time::sleep(pause).await;
         let (sandbox, limits) = (sandbox.upgrade()?, limits.clone());
         let is_memory_backed = limits.is_memory_backed();
-        let measured = husk_engine::task::spawn_blocking(move || {
+        let measured = husk_util::task::spawn_blocking(move || {
             let started = Instant::now();
             (limits.exceeded(&sandbox.volumes), started.elapsed())
         });

@@ -4,8 +4,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use husk_api::EnvSources;
-use husk_api::internal::{EnvOrigin, env_origins, visit_env_values};
+use husk_api::{EnvOrigin, EnvSources, env_origins, visit_env_values};
 use k8s_openapi::api::core::v1::Container;
 
 use crate::findings::ObjectName;

@@ -1,7 +1,7 @@
 //! An HTTP/1.1 or HTTP/2 connection to a pod's server, with or without TLS. Dropping it closes it.
 
 use http_body_util::Empty;
-use husk_util::internal::http_client::{Body, Stream, start_http1, start_http2};
+use husk_util::http_client::{Body, Stream, start_http1, start_http2};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper::header::{CONNECTION, HOST, HeaderValue};

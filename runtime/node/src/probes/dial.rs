@@ -1,8 +1,7 @@
 //! TCP connections to a pod's server, or to the `host` that a handler specifies.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::{fmt, io};
 
 use rustix::io::Errno;
 use tokio::net::TcpStream;
@@ -116,7 +115,7 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
     }
     // The semaphore is never closed.
     let permit = LOOKUPS.acquire().await;
-    let found = husk_engine::task::spawn_blocking(move || {
+    let found = husk_util::task::spawn_blocking(move || {
         let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
         drop(permit);
         found

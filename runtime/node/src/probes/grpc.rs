@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use husk_core::backoff::GoDuration;
-use husk_util::internal::http_client::{self, Stream, start_http2};
+use husk_util::http_client;
+use husk_util::http_client::{Stream, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};

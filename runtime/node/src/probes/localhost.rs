@@ -7,7 +7,6 @@ use std::net::SocketAddrV4;
 
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::ProbeKind;
-use husk_engine::internal::{is_localhost_only, warn_once};
 use k8s_openapi::api::core::v1::Probe;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -25,7 +24,7 @@ pub(super) fn probed_port(probe: &Probe, target: Target<'_>) -> Option<u16> {
     let endpoint =
         target.endpoint(host, &port).ok().filter(|endpoint| endpoint.host.parse() == Ok(target.network.address()))?;
 
-    is_localhost_only(target.running, SocketAddrV4::new(target.network.ip, endpoint.port)).then_some(endpoint.port)
+    target.running.is_localhost_only(SocketAddrV4::new(target.network.ip, endpoint.port)).then_some(endpoint.port)
 }
 
 /// Corrects the verdict of a probe of a port that is bound to localhost only.
@@ -48,6 +47,6 @@ pub(super) fn review(verdict: Verdict, kind: ProbeKind, port: u16, target: Targe
 
     // An event for every probe would exhaust the pod's rate limit, and hide its other events.
     let message = format!("{} probe warning: {cause}, so other pods cannot reach it; {REMEDY}", kind.as_str());
-    warn_once(target.running, "ProbeWarning", message);
+    target.running.warn_once("ProbeWarning", message);
     verdict
 }

@@ -109,7 +109,7 @@ async fn run_handler(probe: &Probe, target: Target<'_>, limit: Duration) -> Verd
         // A success with a warning.
         Ok(warning) => (ProbeOutcome::Warning, warning),
         // Guests share the agent's descriptors, so a healthy one cannot accept a connection or open a file without them.
-        Err(ProbeFailure::Failed(message)) => match husk_engine::internal::check_descriptors() {
+        Err(ProbeFailure::Failed(message)) => match husk_util::check_descriptors() {
             Ok(()) => (ProbeOutcome::Failure, message),
             Err(error) => (ProbeOutcome::Error, format!("{message}; the agent is short of resources: {error}")),
         },

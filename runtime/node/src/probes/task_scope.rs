@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use husk_util::internal::http_client::Executor;
+use husk_util::http_client::Executor;
 use tokio::task::JoinSet;
 
 /// A set of tasks that are aborted when this value is dropped.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use husk_api::internal::view;
 use husk_api::storage::{self, VOLUMES_DIR};
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 use serde_json::Value;
@@ -36,7 +36,6 @@ pub struct BoundClaim {
 
 /// The reason why a pod cannot use a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClaimError {
     /// The claim does not exist.
     NotFound,

@@ -7,16 +7,14 @@
 //!
 //! Pods that mount a claim have a fixed range instead: see `IdScope`.
 
-use std::fs;
-use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fs, io};
 
-use husk_engine::Owner;
-use husk_engine::internal::{IdMap, Shortage};
-use husk_util::internal::is_disk_fault;
+use husk_engine::{IdMap, Owner};
+use husk_util::{Shortage, is_disk_fault};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use rustix::fs::{MemfdFlags, memfd_create};
 

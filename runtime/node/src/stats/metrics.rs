@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use husk_core::eviction::Signal;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
-use husk_util::internal::Supervisor;
+use husk_util::Supervisor;
 use k8s_openapi::api::core::v1::Pod;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
@@ -97,7 +97,7 @@ impl Metrics {
     }
 
     /// Replaces the series about the releases of bundles.
-    pub fn set_releases(&self, releases: &[husk_images::internal::Release]) {
+    pub fn set_releases(&self, releases: &[husk_images::bundle::Release]) {
         self.0.releases.set(releases);
     }
 

@@ -8,7 +8,6 @@ const RETENTION_SECONDS: u32 = 3600;
 
 /// The usage during one interval.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct UsagePoint {
     /// Node time at the end of the interval, in seconds.
     pub second: u32,

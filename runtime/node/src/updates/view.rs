@@ -6,7 +6,7 @@ use std::sync::Arc;
 use husk_api::containers;
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use k8s_openapi::api::core::v1::{
     Container, ContainerStatus, ContainerUser, LinuxContainerUser, PodSpec, PodStatus, VolumeMount, VolumeMountStatus,
 };

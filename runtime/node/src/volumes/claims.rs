@@ -1,22 +1,20 @@
 //! `persistentVolumeClaim` and `ephemeral` volumes.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::{fs, io};
 
-use husk_api::internal::unused_volumes;
-use husk_api::storage;
+use husk_api::{storage, unused_volumes};
 use husk_engine::Quota;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 
 use super::fs_group::{self, ChangePolicy};
 use super::host_path::HostPath;
-use super::owners;
 use super::{
-    FieldError, Problem, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, usage,
+    FieldError, Problem, VolumeContext, VolumeHistory, create_private_dir, empty_dir, host_path, lost, markers, owners,
+    usage,
 };
 use crate::references::References;
 use crate::references::bound::{BoundClaim, ClaimError, Origin};

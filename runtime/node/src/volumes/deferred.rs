@@ -4,8 +4,8 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use husk_api::internal::unused_volumes;
-use husk_util::internal::SmallMap;
+use husk_api::unused_volumes;
+use husk_util::SmallMap;
 use k8s_openapi::api::core::v1::{Container, Volume};
 
 use super::host_path::{self, HostPath};

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use husk_api::containers;
-use husk_engine::internal::Shortage;
-use husk_util::internal::{Attributes, attributes, is_disk_fault, refuses_writes};
+use husk_util::{Attributes, Shortage, attributes, is_disk_fault, refuses_writes};
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use rustix::fs::{AtFlags, CWD, StatVfsMountFlags};
 

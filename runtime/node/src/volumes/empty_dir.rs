@@ -1,14 +1,13 @@
 //! `emptyDir` volumes: directories that have the lifetime of their pod.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::{fs, io};
 
 use husk_core::quantity::Quantity;
 use husk_engine::Quota;
-use husk_engine::internal::Shortage;
+use husk_util::Shortage;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
 use rustix::io::Errno;
 
@@ -200,7 +199,7 @@ fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (
 
 #[cfg(test)]
 mod tests {
-    use husk_util::internal::SmallMap;
+    use husk_util::SmallMap;
 
     use k8s_openapi::api::core::v1::Pod;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_engine::internal::Warning;
-use husk_images::internal::{Beneath, HostPathError, HostPaths, PathUse};
+use husk_engine::Warning;
+use husk_images::{Beneath, HostPathError, HostPaths, PathUse};
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
 use super::{FieldError, VolumeContext, drives};

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use husk_core::spec::PullPolicy;
-use husk_images::internal::{HostPaths, PathUse};
-use husk_images::{Images, PullContext, ResolvedImage};
+use husk_images::{HostPaths, Images, PathUse, PullContext, ResolvedImage};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -36,7 +35,7 @@ impl MountedImages {
         pull_context: &PullContext,
     ) -> Self {
         let images = images.for_pod(metadata, Some(spec));
-        let unused = husk_api::internal::unused_volumes(metadata, Some(spec));
+        let unused = husk_api::unused_volumes(metadata, Some(spec));
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };
@@ -53,7 +52,8 @@ impl MountedImages {
             let image = if is_path && !images.is_mapped(name) {
                 Err(format!("{} does not exist or is not a directory", base.join(name).display()))
             } else {
-                let ensured = images.ensure(kept.as_deref().unwrap_or(name), base, policy, pull_context).await;
+                let ensured =
+                    images.ensure(kept.as_deref().unwrap_or(name), None, base, policy, pull_context, &mut None).await;
                 ensured.map_err(|error| error.to_string())
             };
             found.insert(volume.name.clone(), Files { base: is_path.then(|| base.to_owned()), image });

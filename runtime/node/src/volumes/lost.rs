@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use husk_engine::internal::Warning;
-use husk_util::internal::sync_dir;
+use husk_engine::Warning;
+use husk_util::sync_dir;
 
 use super::drives::mount_point;
 use super::{create_private_dir, set_mode};

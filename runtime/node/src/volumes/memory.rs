@@ -9,20 +9,19 @@
 mod shared;
 
 use std::collections::HashSet;
-use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
-use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{env, io};
 
 use husk_core::eviction::Observation;
 use husk_core::io::PodUid;
-use husk_engine::internal::MemoryDir;
-use husk_engine::remove_tree_in;
+use husk_engine::MemoryDir;
+use husk_util::remove_tree_in;
 use k8s_openapi::api::core::v1::Pod;
 use rustix::fs::{CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
@@ -129,7 +128,7 @@ impl MemoryVolumes {
     /// Returns the place for the initial roots of a pod's containers, and removes those of a killed agent.
     pub(crate) fn roots(&self, pod: &Pod) -> Arc<dyn MemoryDir> {
         // What remains is removed with the pod.
-        let _ = self.find(pod, ROOTS_DIR).map(|dir| husk_engine::remove_tree(&dir));
+        let _ = self.find(pod, ROOTS_DIR).map(|dir| husk_util::remove_tree(&dir));
         Arc::new(Roots { memory: self.clone(), pod: pod.metadata.uid.clone().unwrap_or_default() })
     }
 
@@ -349,10 +348,7 @@ mod tests {
         symlink(outside.path(), left.join("link")).expect("linked");
         memory.remove(&PodUid::from("u-3"));
         assert!(used.exists() && left.exists() && !removed.exists());
-        memory
-            .leftovers(&HashSet::from([OsStr::new("u-1")]))
-            .iter()
-            .for_each(|dir| drop(husk_engine::remove_tree(dir)));
+        memory.leftovers(&HashSet::from([OsStr::new("u-1")])).iter().for_each(|dir| drop(husk_util::remove_tree(dir)));
         assert!(used.exists() && !left.exists());
         assert!(fs::symlink_metadata(left.with_file_name("link")).is_ok(), "a symlink is not a pod directory");
         assert!(outside.path().join("kept").exists());
@@ -384,7 +380,7 @@ mod tests {
         fs::create_dir(victim.path().join("u-9")).expect("made");
         let memory = memory(&place, &data);
         refused(&memory);
-        memory.leftovers(&HashSet::new()).iter().for_each(|dir| drop(husk_engine::remove_tree(dir)));
+        memory.leftovers(&HashSet::new()).iter().for_each(|dir| drop(husk_util::remove_tree(dir)));
         assert!(victim.path().join("u-9").exists());
     }
 

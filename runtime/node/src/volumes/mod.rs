@@ -39,12 +39,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use husk_api::internal::unused_volumes;
+use husk_api::unused_volumes;
 use husk_core::expansion::{ByteBudget, expand};
-use husk_engine::internal::Warning;
-use husk_engine::{Mount, Quota};
-use husk_images::internal::HostPaths;
-use husk_util::internal::SmallMap;
+use husk_engine::{Mount, Quota, Warning};
+use husk_images::HostPaths;
+use husk_util::SmallMap;
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
 };

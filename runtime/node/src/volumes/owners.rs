@@ -9,7 +9,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use husk_api::internal::unused_volumes;
+use husk_api::unused_volumes;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use rustix::fs::{AtFlags, CWD, Gid, Uid};
 use rustix::io::Errno;

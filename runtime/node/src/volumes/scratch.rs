@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::eviction::Signal;
 use husk_engine::{DiskShare, Quota};
-use husk_util::internal::resolve_symlinks;
+use husk_util::resolve_symlinks;
 
 use super::DiskUsage;
 use crate::host::machine::ThisMachine;

@@ -22,7 +22,7 @@ pub(super) fn location(on_disk: PathBuf, volume: &str, context: VolumeContext<'_
     };
     if on_disk.exists() {
         let overwritten = overwrite_files(&on_disk);
-        if let Err(error) = husk_engine::remove_tree(&on_disk).and(overwritten) {
+        if let Err(error) = husk_util::remove_tree(&on_disk).and(overwritten) {
             tracing::warn!(pod, volume, %error, "cannot erase the volume's earlier copy on the disk");
         }
     }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_api::internal::view;
-use husk_api::storage;
+use husk_api::{storage, view};
 use serde_json::Value;
 
 use crate::references::bound::{BoundClaim, ClaimError};

@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use husk_engine::Quota;
-use husk_util::internal::{Attributes, attributes};
+use husk_util::{Attributes, attributes};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
 
 use super::memory::is_in_memory;
@@ -369,7 +369,7 @@ mod tests {
             dir = rustix::fs::openat(&dir, c"deeper", DIR_FLAGS, Mode::empty()).expect("open");
         }
         let measured = usage(volume.path(), u64::MAX).expect("measured");
-        husk_engine::remove_tree(volume.path()).expect("removed");
+        husk_util::remove_tree(volume.path()).expect("removed");
         assert!((written..written + 1501 * 4096 + FILE).contains(&measured), "{written} {measured}");
     }
     /// Creates a chain of directories with two files at each level, and returns a walk that has reached the deepest.

@@ -2,13 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, ContainerStatus};
-use husk_images::{ImageStore, ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals, PodHandle};
+use husk_images::{ImageStore, ImagesConfig};
+use husk_node::{Kubelet, KubeletConfig, NodeUpdate, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
@@ -66,17 +65,8 @@ impl TestNode {
     }
 
     pub(crate) fn start_kubelet(&self, images_config: ImagesConfig) -> Kubelet {
-        let config = KubeletConfig {
-            data_dir: self.path("data"),
-            cache_dir: None,
-            images: ImageTable::new([]),
-            images_config,
-            devices: Peripherals::default(),
-            references: Arc::new(MemoryReferences::default()),
-            node_name: "edge".into(),
-            limits: NodeLimits::default(),
-        };
-        Kubelet::start(config).expect("an agent")
+        let config = KubeletConfig { images_config, ..KubeletConfig::new(self.path("data"), "edge") };
+        Kubelet::start(config, None).expect("an agent")
     }
 
     /// Writes a module that never exits, and returns its path.

@@ -2,13 +2,11 @@
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
-use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
+use husk_node::{Kubelet, KubeletConfig, NodeUpdate};
 use tokio::sync::broadcast::Receiver;
 
 /// A guest that sleeps forever.
@@ -39,17 +37,8 @@ impl Node {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("temp dir");
         std::fs::write(dir.path().join("sleeper.wat"), GUEST).expect("written");
-        let config = KubeletConfig {
-            data_dir: dir.path().join("data"),
-            cache_dir: None,
-            images: ImageTable::new([]),
-            images_config: ImagesConfig::default(),
-            devices: Peripherals::default(),
-            references: Arc::new(MemoryReferences::default()),
-            node_name: "test".into(),
-            limits: NodeLimits::default(),
-        };
-        let node = Kubelet::start(config).expect("an agent");
+        let config = KubeletConfig::new(dir.path().join("data"), "test");
+        let node = Kubelet::start(config, None).expect("an agent");
         Self { updates: node.watch(), node, seen: Vec::new(), dir }
     }
 

@@ -30,7 +30,6 @@ pub trait Watch {
     /// Called for each input to the core.
     fn input(&mut self, now: Instant, input: &Input);
     /// Called before the actions of a step are drained, while a removed pod still has its final status.
-    #[doc(hidden)]
     fn decided(&mut self, _now: Instant, _node: &Node) {}
     /// Called for each action from the core.
     fn action(&mut self, now: Instant, action: &Action);

@@ -185,7 +185,7 @@ impl Scenario {
     /// Like [`read`](Self::read), and also returns the warnings about the file's syntax.
     pub fn read_with_warnings(path: &Path, pods: &[Subject]) -> Result<(Self, Vec<String>)> {
         let name = format!("scenario {}", path.display());
-        let bytes = husk_util::internal::read_file_limited(path, husk_api::MAX_BYTES as u64)
+        let bytes = husk_util::read_file_limited(path, husk_api::MAX_BYTES as u64)
             .with_context(|| format!("can't read {name}"))?;
         let text = husk_api::decode_text(&bytes).map_err(|error| anyhow!("{name} {error}"))?;
         let (scenario, settings) = Self::decode(&text, pods).with_context(|| name.clone())?;

@@ -62,7 +62,7 @@ fn core_pod(pod: &k8s::Pod) -> (PodMeta, PodSpec) {
 
 /// Returns whether the pod uses a volume whose source is missing. The generator names such a source `absent`.
 fn lacks_volume(pod: &k8s::Pod) -> bool {
-    let unused = husk_api::internal::unused_volumes(&pod.metadata, pod.spec.as_ref());
+    let unused = husk_api::unused_volumes(&pod.metadata, pod.spec.as_ref());
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
 
     let mut used = volumes.filter(|volume| !unused.contains(&volume.name.as_str())).map(|it| json!(it).to_string());

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{has_space, lost_found, parent_dir, sync_dir};
+use husk_util::{has_space, lost_found, parent_dir, sync_dir};
 use rustix::io::Errno;
 
 use super::file::PlainFile;

@@ -12,7 +12,6 @@ use crate::state::{Plan, State};
 impl Store {
     /// Stores a pod's record, or deletes it if it is `None`. The write joins the next transaction, or waits until
     /// `not_before` if that is given. It does not make the pod [pending](Self::is_pending).
-    #[doc(hidden)]
     pub fn defer_record(&self, now: Instant, uid: &str, record: Option<Vec<u8>>, not_before: Option<Instant>) {
         let uid: Arc<str> = uid.into();
         let mut state = self.write();
@@ -27,7 +26,6 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the disk write fails. The record stays pending.
-    #[doc(hidden)]
     pub fn flush_record(&self, now: Instant, uid: &str) -> Result<(), DiskError> {
         // A running transaction may have written the record to only one copy so far.
         let disk = self.disk();
@@ -44,7 +42,6 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the disk write fails. The batches then join the next transaction.
-    #[doc(hidden)]
     pub fn flush_deferred(&self, now: Instant) -> Result<(), DiskError> {
         self.write_records(now, |pending| {
             let has_objects = pending.deferred_objects().next().is_some();
@@ -54,7 +51,6 @@ impl Store {
 
     /// Like [`expedite`](Self::expedite), for one of several pods that start or stop together. Its changes are batched
     /// for 50 ms, even if `expedite` is called too.
-    #[doc(hidden)]
     pub fn expedite_batched(&self, now: Instant, uid: &str) {
         self.write().pending.expedite_batched(now, uid.into());
     }

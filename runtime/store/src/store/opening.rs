@@ -10,8 +10,6 @@ use husk_core::Instant;
 use husk_core::record::{Interruption, PodRecord, RecordError};
 
 use super::Store;
-use super::salvage::{has_unread, take_back};
-use super::upkeep::contents;
 use crate::bodies::Summarize;
 use crate::contents::{Loaded, Row};
 use crate::disk::{Disk, Follow};
@@ -60,6 +58,11 @@ pub struct Options {
     pub volatile: Vec<String>,
     /// Write intervals and size limits.
     pub limits: Limits,
+    /// Gives the store a journal, and sets when the database is updated. A new store is encrypted if that happens
+    /// [periodically](Follow::Periodically), because no earlier agent can return then.
+    pub follow: Option<Follow>,
+    /// The limits of its memory.
+    pub bounds: Bounds,
     /// Called with the store's version after each change, on the thread that made it. It should only wake the watches.
     pub on_change: Box<dyn Fn(u64) + Send + Sync>,
 }
@@ -68,7 +71,14 @@ impl Options {
     /// Creates options with in-memory events, the default limits and no change callback.
     pub fn new(boot: Boot) -> Self {
         let volatile = vec!["events".to_owned(), "events.events.k8s.io".to_owned()];
-        Self { boot, volatile, limits: Limits::default(), on_change: Box::new(|_| {}) }
+        Self {
+            boot,
+            volatile,
+            limits: Limits::default(),
+            follow: None,
+            bounds: Bounds::default(),
+            on_change: Box::new(|_| {}),
+        }
     }
 }
 
@@ -140,20 +150,10 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// Opens a store. `encrypts_new` determines whether a store that has to be created is encrypted.
-pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool) -> Result<Opened, OpenError> {
-    let follow = medium.has_journal().then_some(Follow::EveryCommit);
-    open_with(medium, options, encrypts_new, follow, Bounds::default())
-}
+pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, OpenError> {
+    let follow = options.follow.or(medium.has_journal().then_some(Follow::EveryCommit));
+    let bounds = options.bounds;
 
-/// Like [`open`]. With `follow`, the store has a journal.
-pub(crate) fn open_with(
-    medium: Box<dyn Medium>,
-    options: Options,
-    encrypts_new: bool,
-    follow: Option<Follow>,
-    bounds: Bounds,
-) -> Result<Opened, OpenError> {
     let meter = Arc::new(Meter::default());
     let mut disk = Disk::new(medium, meter.clone());
     disk.summarize = bounds.summarize;
@@ -176,7 +176,7 @@ pub(crate) fn open_with(
     match &mut loaded {
         Some(loaded) if follow.is_none() => disk.decrypt(loaded),
         Some(_) => {}
-        None => disk.secrets.is_encrypted = encrypts_new,
+        None => disk.secrets.is_encrypted = follow == Some(Follow::Periodically),
     }
     let first_version = match &loaded {
         Some(loaded) => loaded.number(RESERVED_FACT).unwrap_or(0),
@@ -246,7 +246,7 @@ pub(crate) fn open_with(
 
     let store = Store::new(disk, state, meter, options.on_change);
     if follow.is_some() && degraded.is_none() {
-        store.maintain(&mut store.disk());
+        store.maintain_disk(&mut store.disk());
     }
     if follow.is_some() {
         startup.take_back(&store);
@@ -318,10 +318,10 @@ impl Startup {
 
     /// Merges the files that an earlier start could not read, and adds their records.
     fn take_back(&mut self, store: &Store) {
-        let before = has_unread(store).then(|| contents(store).records);
-        take_back(store, &|_| {});
+        let before = store.has_unread().then(|| store.contents().records);
+        store.take_back(&|_| {});
 
-        if let Some(records) = before.and_then(|before| Some(contents(store).records).filter(|after| *after != before))
+        if let Some(records) = before.and_then(|before| Some(store.contents().records).filter(|after| *after != before))
         {
             (self.records, self.unreadable) = decode_records(&records);
             self.now = self.records.iter().map(PodRecord::saved_at).fold(self.now, Instant::max);

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use super::upkeep::contents;
 use super::{Committed, Store};
 use crate::batch::{Batch, Expect};
 use crate::contents::{Contents, Loaded, Row};
@@ -17,80 +16,80 @@ use crate::value::ReadFailure;
 /// Name of the fact that the restore of a backup adds. The same transaction drops all bases.
 const RESTORE_FACT: &str = "node.restore";
 
-/// Returns whether the store lacks rows of files that are unreadable. The absence of an object then proves nothing.
-pub fn is_incomplete(store: &Store) -> bool {
-    store.fact(UNREADABLE_FACT).is_some()
-}
-
-/// Returns whether [`take_back`] has files to read.
-pub fn has_unread(store: &Store) -> bool {
-    !store.disk().unread().is_ok_and(|numbers| numbers.is_empty()) || is_incomplete(store)
-}
-
-/// Reads the unread files again, and merges their rows into the store, in which later writes take precedence. `prepare`
-/// can change the rows before they are added, and must not wait for the store's disk.
-pub fn take_back(store: &Store, prepare: &dyn Fn(&mut Contents)) {
-    let numbers = store.disk().unread().unwrap_or_default();
-    if !numbers.is_empty() && store.facts(BASE_FACTS).is_empty() && store.fact(RESTORE_FACT).is_some() {
-        // A backup has replaced the state that the files belong to. The next call repeats a failed removal.
-        let _ = abandon_unread(store);
-        return;
-    }
-
-    // The set that the opening has just given up on can wait for the next call.
-    let skipped = store.disk().kept.take().map(|(number, _)| number);
-
-    // A newer set may hold the base of an older one.
-    for number in numbers.iter().rev().filter(|number| Some(**number) != skipped) {
-        store.take_back_set(*number, prepare);
-    }
-    store.update_facts(&mut store.disk());
-}
-
-/// Gives up the unread files, and erases them.
-///
-/// # Errors
-/// Fails if they cannot be removed.
-pub fn abandon_unread(store: &Store) -> io::Result<()> {
-    let mut disk = store.disk();
-    for number in disk.unread()? {
-        disk.discard_unread(number)?;
-    }
-
-    let stale = store.without_facts(store.without_facts(Batch::new(), BASE_FACTS), TOMBSTONES);
-    if is_incomplete(store) || !stale.is_empty() {
-        store.apply_and_write(&mut disk, stale.drop_fact(UNREADABLE_FACT));
-    }
-    Ok(())
-}
-
-/// Reads the key file again if objects are locked, and adds those that it decrypts. Returns whether any stay locked.
-pub fn unlock(store: &Store) -> bool {
-    let mut disk = store.disk();
-    let objects = disk.unlock();
-    if !objects.is_empty() {
-        let batch = put_all(&store.read(), Batch::new(), Contents { objects, ..Contents::default() });
-        store.apply_and_write(&mut disk, batch);
-    }
-    !disk.secrets.locked.is_empty()
-}
-
-/// Applies a batch in memory, and leaves it to the next transaction that succeeds. It is for objects that every start
-/// creates again.
-///
-/// # Errors
-/// Fails if a precondition is not met.
-pub fn apply_unwritten(store: &Store, batch: Batch) -> Result<Committed, CommitError> {
-    store.apply_in_memory(&mut store.disk(), batch)
-}
-
 impl Store {
+    /// Returns whether the store lacks rows of files that are unreadable. The absence of an object then proves nothing.
+    pub fn is_incomplete(&self) -> bool {
+        self.fact(UNREADABLE_FACT).is_some()
+    }
+
+    /// Returns whether [`take_back`](Self::take_back) has files to read.
+    pub fn has_unread(&self) -> bool {
+        !self.disk().unread().is_ok_and(|numbers| numbers.is_empty()) || self.is_incomplete()
+    }
+
+    /// Reads the unread files again, and merges their rows into the store, in which later writes take precedence. `prepare`
+    /// can change the rows before they are added, and must not wait for the store's disk.
+    pub fn take_back(&self, prepare: &dyn Fn(&mut Contents)) {
+        let numbers = self.disk().unread().unwrap_or_default();
+        if !numbers.is_empty() && self.facts(BASE_FACTS).is_empty() && self.fact(RESTORE_FACT).is_some() {
+            // A backup has replaced the state that the files belong to. The next call repeats a failed removal.
+            let _ = self.abandon_unread();
+            return;
+        }
+
+        // The set that the opening has just given up on can wait for the next call.
+        let skipped = self.disk().kept.take().map(|(number, _)| number);
+
+        // A newer set may hold the base of an older one.
+        for number in numbers.iter().rev().filter(|number| Some(**number) != skipped) {
+            self.take_back_set(*number, prepare);
+        }
+        self.update_facts(&mut self.disk());
+    }
+
+    /// Gives up the unread files, and erases them.
+    ///
+    /// # Errors
+    /// Fails if they cannot be removed.
+    pub fn abandon_unread(&self) -> io::Result<()> {
+        let mut disk = self.disk();
+        for number in disk.unread()? {
+            disk.discard_unread(number)?;
+        }
+
+        let stale = self.without_facts(self.without_facts(Batch::new(), BASE_FACTS), TOMBSTONES);
+        if self.is_incomplete() || !stale.is_empty() {
+            self.apply_and_write(&mut disk, stale.drop_fact(UNREADABLE_FACT));
+        }
+        Ok(())
+    }
+
+    /// Reads the key file again if objects are locked, and adds those that it decrypts. Returns whether any stay locked.
+    pub fn unlock(&self) -> bool {
+        let mut disk = self.disk();
+        let objects = disk.unlock();
+        if !objects.is_empty() {
+            let batch = put_all(&self.read(), Batch::new(), Contents { objects, ..Contents::default() });
+            self.apply_and_write(&mut disk, batch);
+        }
+        !disk.secrets.locked.is_empty()
+    }
+
+    /// Applies a batch in memory, and leaves it to the next transaction that succeeds. It is for objects that every start
+    /// creates again.
+    ///
+    /// # Errors
+    /// Fails if a precondition is not met.
+    pub fn apply_unwritten(&self, batch: Batch) -> Result<Committed, CommitError> {
+        self.apply_in_memory(&mut self.disk(), batch)
+    }
+
     /// Deletes the objects whose bodies are damaged in both copies, and records the loss. Returns whether there were
     /// any. It deletes nothing while the disk fails reads.
     pub(super) fn drop_damaged(&self, disk: &mut Disk) -> bool {
         let mut batch = Batch::new();
         let mut names = Vec::new();
-        for error in contents(self).objects.iter().filter_map(|object| self.load(object).err()) {
+        for error in self.contents().objects.iter().filter_map(|object| self.load(object).err()) {
             if !matches!(error.cause, ReadFailure::Damaged) {
                 return false;
             }
@@ -165,7 +164,7 @@ impl Store {
 
         // The files stay until their rows have two other copies. The next call repeats a failed removal.
         if self.write_all(&mut disk) && is_final {
-            self.maintain(&mut disk);
+            self.maintain_disk(&mut disk);
             if disk.has_journal() {
                 let _ = disk.discard_unread(number);
             }
@@ -214,7 +213,7 @@ impl Store {
             Some(_) => {}
             None => batch = self.without_facts(batch, TOMBSTONES),
         }
-        match (numbers.iter().any(is_partial), is_incomplete(self)) {
+        match (numbers.iter().any(is_partial), self.is_incomplete()) {
             (true, false) => {
                 let description = format!("{name}: the disk fails to read the agent's state, so objects are missing");
                 batch = batch.fact(UNREADABLE_FACT, loss_fact(None, &description));

@@ -4,8 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use husk_core::Instant;
-use husk_store::internal::{Follow, maintain};
-use husk_store::{Batch, Boot, Expect, Limits, ObjectKey, Opened, Options, Scope, Store, Urgency};
+use husk_store::{Batch, Boot, Expect, Follow, Limits, ObjectKey, Opened, Options, Scope, Store, Urgency};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -270,7 +269,7 @@ impl Harness {
                 self.record_attempt(Vec::new(), result.is_ok());
             }
             Op::Maintain => {
-                maintain(self.store());
+                self.store().maintain();
                 // A repair may write the pending records.
                 self.record_attempt(Vec::new(), false);
             }

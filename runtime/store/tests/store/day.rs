@@ -1,8 +1,7 @@
 //! Runs the core and the store together for a day of crashing pods, with a power cut or an agent restart every hour.
 
 use husk_core::record::Interruption;
-use husk_store::Options;
-use husk_store::internal::Follow;
+use husk_store::{Follow, Options};
 
 use crate::support::pods::Pods;
 use crate::support::sim::Random;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use flate2::read::GzDecoder;
 use husk_core::Instant;
-use husk_store::{Batch, CommitError, Expect, ObjectKey, Store};
+use husk_store::{Batch, CommitError, Expect, Follow, ObjectKey, Options, Store};
 use tempfile::TempDir;
 
 use crate::support::{Fault, Machine, body, open, options, put};
@@ -27,10 +27,21 @@ impl Dir {
         self.0.path().join(name)
     }
 
+    /// Opens the store without a journal, and encrypts it if it is new.
     fn open(&self) -> Store {
-        let opened = Store::open_encrypted(&self.path("state.redb"), options()).expect("the store opens");
+        let is_new = !self.path("state.redb").exists();
+        let opened = Store::open(&self.path("state.redb"), options()).expect("the store opens");
         assert_eq!(opened.set_aside, None);
+        if is_new {
+            opened.store.encrypt().expect("encrypted");
+        }
         opened.store
+    }
+
+    /// Creates a store as the agent does.
+    fn create(&self) -> Store {
+        let options = Options { follow: Some(Follow::Periodically), ..options() };
+        Store::open(&self.path("state.redb"), options).expect("the store opens").store
     }
 
     /// Creates a store without encryption.
@@ -79,7 +90,7 @@ fn assert_filled(store: &Store) {
 #[test]
 fn new_store_has_no_plain_secrets_or_tokens() {
     let dir = Dir::new();
-    let store = dir.open();
+    let store = dir.create();
     fill(&store);
     for resource in ["secrets.cluster.husk.dev", "tokens.cluster.husk.dev"] {
         let batch = Batch::new().put(ObjectKey::new(resource, "default", "copy"), "u", PLAIN.into(), Expect::Absent);
@@ -231,7 +242,7 @@ fn locked_secret_can_be_replaced() {
 fn unusable_key_file_rejects_only_secrets() {
     let dir = Dir::new();
     symlink(dir.path("elsewhere"), dir.path("state.key")).expect("linked");
-    let store = dir.open();
+    let store = dir.create();
     let error = put_secret(&store, "db").expect_err("the target is missing").to_string();
     assert!(error.contains("state.key"), "{error}");
     symlink("/dev/zero", dir.path("elsewhere")).expect("linked");

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
 use husk_core::Instant;
-use husk_store::internal::{self, Bounds, Finding, Follow, LOSS_FACT};
-use husk_store::{Batch, Expect, ObjectKey, Store};
+use husk_store::{Batch, Expect, Finding, Follow, LOSS_FACT, ObjectKey, Options, Store};
 
 use crate::support::sim::Random;
 use crate::support::{self, Fault, Machine, PODS, options, pod, put};
@@ -17,7 +16,9 @@ pub(crate) const FILES: [&str; 3] = ["store", JOURNALS[0], JOURNALS[1]];
 pub(crate) type Pods = BTreeMap<String, Vec<u8>>;
 
 pub(crate) fn open(machine: &Machine) -> Store {
-    internal::open_on(machine.medium(), options(), Follow::Periodically, Bounds::default()).expect("it opens").store
+    Store::open_on(machine.medium(), Options { follow: Some(Follow::Periodically), ..options() })
+        .expect("it opens")
+        .store
 }
 
 pub(crate) fn pods(store: &Store) -> Pods {
@@ -121,10 +122,10 @@ fn either_journal_restores_the_other_files() {
     let (mut machine, expected) = killed();
     for name in JOURNALS {
         machine = machine.with_files(&[name]);
-        let findings = internal::findings(&assert_intact(&machine, &expected));
+        let findings = assert_intact(&machine, &expected).take_findings();
         assert!(matches!(findings[..], [Finding::Repaired(_), Finding::Repaired(_)]), "{findings:?}");
     }
-    assert_eq!(internal::findings(&open(&machine)), []);
+    assert_eq!(open(&machine).take_findings(), []);
     assert!(pods(&support::open(&machine).store) == expected);
 }
 
@@ -158,8 +159,8 @@ fn running_store_repairs_all_files_from_memory() {
     let (machine, expected) = killed();
     let store = open(&machine);
     FILES.iter().for_each(|name| machine.replace(name, vec![7; 5000]));
-    internal::maintain(&store);
-    assert!(!internal::needs_maintenance(&store));
+    store.maintain();
+    assert!(!store.needs_maintenance());
     assert_intact(&machine.with_files(&JOURNALS[1..]), &expected);
 }
 
@@ -174,7 +175,7 @@ fn power_cuts_with_damage_keep_acknowledged_writes() {
             let mut attempted = acknowledged.clone();
             machine.cut_after(random.below(500) as u64);
             let follow = if random.below(4) == 0 { Follow::EveryCommit } else { Follow::Periodically };
-            if let Ok(opened) = internal::open_on(machine.medium(), options(), follow, Bounds::default()) {
+            if let Ok(opened) = Store::open_on(machine.medium(), Options { follow: Some(follow), ..options() }) {
                 while !machine.is_off() {
                     let name = random.below(12).to_string();
                     let len = random.below(30_000);
@@ -225,10 +226,10 @@ fn upgrade_on_a_full_disk_creates_the_journal_later() {
     machine.fail(Fault::NoFreeBlock);
     let store = open(&machine);
     assert_eq!(names(&store), ["old"]);
-    assert!(internal::needs_maintenance(&store));
+    assert!(store.needs_maintenance());
 
     machine.fail(None);
-    internal::maintain(&store);
+    store.maintain();
     create(&store, "new");
     assert_intact(&machine.with_files(&JOURNALS[..1]), &pods(&store));
 }
@@ -237,7 +238,8 @@ fn upgrade_on_a_full_disk_creates_the_journal_later() {
 fn rollback_keeps_the_writes_of_both_versions() {
     for follow in [Follow::EveryCommit, Follow::Periodically] {
         let (machine, _) = killed();
-        let store = internal::open_on(machine.medium(), options(), follow, Bounds::default()).expect("it opens").store;
+        let store =
+            Store::open_on(machine.medium(), Options { follow: Some(follow), ..options() }).expect("it opens").store;
         create(&store, "by-new");
         delete(&store, "large");
 
@@ -293,9 +295,9 @@ fn files_shrink_after_deletions() {
     let store = open(&machine);
     store.commit(Instant::ZERO, large(&mut Random(4), "huge", 1 << 20)).expect("created");
     delete(&store, "huge");
-    internal::maintain(&store);
+    store.maintain();
     assert!(machine.file(JOURNALS[0]).expect("a file").len() < 1 << 20);
-    assert_eq!(internal::findings(&assert_intact(&machine.with_files(&FILES), &expected)), []);
+    assert_eq!(assert_intact(&machine.with_files(&FILES), &expected).take_findings(), []);
 }
 
 #[test]
@@ -306,7 +308,7 @@ fn interrupted_encryption_still_erases_every_copy() {
     for operations in (0..400).step_by(57) {
         let machine = Machine::default();
         let is_plain = |name: &&str| machine.file(name).expect("a file").windows(16).any(|it| it == &secret[..16]);
-        let store = internal::open_on(machine.medium(), options(), Follow::EveryCommit, Bounds::default())
+        let store = Store::open_on(machine.medium(), Options { follow: Some(Follow::EveryCommit), ..options() })
             .expect("it opens")
             .store;
         store.commit(Instant::ZERO, Batch::new().put(key.clone(), "u", secret.clone(), Expect::Any)).expect("created");

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use flate2::write::ZlibEncoder;
 use flate2::{Compression, Crc};
 use husk_core::Instant;
-use husk_store::internal::{self, Bounds, Follow, LOSS_FACT, ReadFailure};
-use husk_store::{Batch, CommitError, Expect, InvalidWrite, Object, ObjectKey, Scope, Store};
+use husk_store::{
+    Batch, Bounds, CommitError, Expect, Follow, InvalidWrite, LOSS_FACT, Object, ObjectKey, Options, ReadFailure,
+    Scope, Store,
+};
 use husk_test_support::counting;
 
 use crate::journal::{FILES, JOURNALS, create, names};
@@ -40,7 +42,7 @@ fn commit(store: &Store, batch: Batch) {
 }
 
 fn open_with(machine: &Machine, follow: Follow, bounds: Bounds) -> Store {
-    internal::open_on(machine.medium(), options(), follow, bounds).expect("it opens").store
+    Store::open_on(machine.medium(), Options { follow: Some(follow), bounds, ..options() }).expect("it opens").store
 }
 
 fn open(machine: &Machine) -> Store {
@@ -49,8 +51,8 @@ fn open(machine: &Machine) -> Store {
 
 /// Makes the store write a snapshot.
 fn compact(store: &Store) {
-    internal::apply_unwritten(store, Batch::new()).expect("applied");
-    internal::maintain(store);
+    store.apply_unwritten(Batch::new()).expect("applied");
+    store.maintain();
 }
 
 /// Returns a store whose Secrets are all stubs, and in one snapshot.
@@ -86,7 +88,11 @@ fn memory_and_files_stay_small() {
     const MANY: u64 = 150;
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("state.redb");
-    let open = || internal::open(&path, options(), Follow::Periodically, BOUNDS).expect("it opens").store;
+    let open = || {
+        Store::open(&path, Options { follow: Some(Follow::Periodically), bounds: BOUNDS, ..options() })
+            .expect("it opens")
+            .store
+    };
 
     let before = counting::live_bytes();
     let store = open();
@@ -160,8 +166,8 @@ fn unreadable_bodies_are_kept_and_stop_no_write() {
     }
     assert!(matches!(store.load(&object(&store, 3)).expect_err("unreadable").cause, ReadFailure::Unreadable(_)));
 
-    internal::maintain(&store);
-    assert!(internal::needs_maintenance(&store));
+    store.maintain();
+    assert!(store.needs_maintenance());
     create(&store, "new");
     commit(&store, Batch::new().delete(key(7), Expect::Present).essential());
 
@@ -180,12 +186,12 @@ fn bodies_that_were_unreadable_at_the_start_return() {
     let page = page_of(&machine, 3);
     JOURNALS.iter().for_each(|name| machine.spoil(name, Bad::Unreadable, 0..page));
     let store = open(&machine);
-    assert!(internal::is_incomplete(&store));
+    assert!(store.is_incomplete());
     assert_bodies(&store, 5..COUNT);
 
     machine.cure();
-    internal::take_back(&store, &|_| {});
-    assert!(!internal::has_unread(&store));
+    store.take_back(&|_| {});
+    assert!(!store.has_unread());
     assert_bodies(&store, 0..COUNT);
 }
 
@@ -201,11 +207,11 @@ fn damage_to_both_copies_costs_one_object() {
         }
     }
 
-    internal::maintain(&store);
+    store.maintain();
     for store in [store, open(&stopped)] {
         assert!(store.object(&key(3)).is_none() && store.fact(LOSS_FACT).is_some());
         assert_bodies(&store, (0..COUNT).filter(|n| *n != 3));
-        assert!(!internal::needs_maintenance(&store));
+        assert!(!store.needs_maintenance());
     }
 }
 
@@ -213,7 +219,7 @@ fn damage_to_both_copies_costs_one_object() {
 fn running_store_restores_removed_files() {
     let (machine, store) = filled();
     FILES.iter().for_each(|name| machine.replace(name, Vec::new()));
-    internal::maintain(&store);
+    store.maintain();
     assert_bodies(&open(&machine.with_files(&ALL_FILES)), 0..COUNT);
 }
 

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use husk_store::Options;
-use husk_store::internal::Follow;
+use husk_store::{Follow, Options};
 
 use crate::support::node::{Clients, PowerCut, SimulatedNode};
 use crate::support::sim::Random;

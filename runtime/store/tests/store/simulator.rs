@@ -15,8 +15,7 @@ use husk_sim::counts::Counts;
 use husk_sim::play::{End, Records, play_with};
 use husk_sim::random::case;
 use husk_sim::scenario::What;
-use husk_store::internal::Follow;
-use husk_store::{Boot, Opened, Options, Store};
+use husk_store::{Boot, Follow, Opened, Options, Store};
 
 use crate::support::{Machine, open_as_agent, options, secs};
 

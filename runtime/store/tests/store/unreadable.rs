@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use husk_core::Instant;
-use husk_store::internal::{self, Bounds, Follow, LOSS_FACT, has_unread, is_incomplete};
-use husk_store::{Batch, Expect, ObjectKey, Store};
+use husk_store::{Batch, Expect, Follow, LOSS_FACT, ObjectKey, Options, Store};
 
 use crate::journal::{FILES, JOURNALS, assert_intact, create, delete, killed, large, names, open, pods};
 use crate::support::sim::{Bad, Random};
@@ -19,8 +18,8 @@ fn spoil(machine: &Machine, files: &[&str], pages: Range<usize>) {
 #[track_caller]
 fn recover(machine: &Machine, store: &Store) {
     machine.cure();
-    internal::take_back(store, &|_| {});
-    assert!(!is_incomplete(store) && !has_unread(store));
+    store.take_back(&|_| {});
+    assert!(!store.is_incomplete() && !store.has_unread());
 }
 
 // spec: NODE-04
@@ -34,7 +33,7 @@ fn unreadable_rows_return_beside_later_writes() {
         let machine = original.with_files(&FILES);
         spoil(&machine, files, pages.clone());
         let store = open(&machine);
-        assert!(is_incomplete(&store) || names(&store) == ["large", "web"], "{pages:?}");
+        assert!(store.is_incomplete() || names(&store) == ["large", "web"], "{pages:?}");
         create(&store, "new");
 
         machine.boot(1);
@@ -55,14 +54,16 @@ fn power_cut_during_salvage_loses_nothing() {
         let machine = original.with_files(&FILES);
         spoil(&machine, &FILES, ALL);
         machine.cut_after(operations);
-        if let Ok(opened) = internal::open_on(machine.medium(), options(), Follow::Periodically, Bounds::default()) {
+        if let Ok(opened) =
+            Store::open_on(machine.medium(), Options { follow: Some(Follow::Periodically), ..options() })
+        {
             machine.cure();
-            internal::take_back(&opened.store, &|_| {});
+            opened.store.take_back(&|_| {});
         }
 
         machine.cure();
         machine.boot(operations);
-        assert!(!has_unread(&assert_intact(&machine, &expected)), "cut after {operations} operations");
+        assert!(!assert_intact(&machine, &expected).has_unread(), "cut after {operations} operations");
     }
 }
 
@@ -75,7 +76,7 @@ fn second_outage_keeps_the_newest_rows() {
     machine.cure();
     spoil(&machine, &FILES, ALL);
     let store = open(&machine);
-    assert!(is_incomplete(&store));
+    assert!(store.is_incomplete());
 
     recover(&machine, &store);
     assert_eq!(names(&store), ["large", "web"]);
@@ -103,12 +104,12 @@ fn unread_rows_do_not_mix_with_a_restore() {
     spoil(&machine, &FILES, ALL);
     let store = open(&machine);
     let restore = put("restored", "", Expect::Any).fact("node.restore", Vec::new());
-    let restore = internal::contents(&store).facts.iter().fold(restore, |batch, (name, _)| batch.drop_fact(name));
+    let restore = store.contents().facts.iter().fold(restore, |batch, (name, _)| batch.drop_fact(name));
     store.commit(Instant::ZERO, restore).expect("restored");
 
     machine.cure();
     machine.boot(1);
-    assert!(!has_unread(&assert_intact(&machine, &pods(&store))));
+    assert!(!assert_intact(&machine, &pods(&store)).has_unread());
 }
 
 #[test]
@@ -120,10 +121,11 @@ fn unreadable_files_stay_in_place_and_encrypted_during_a_trial() {
 
     let before = FILES.map(|name| machine.file(name));
     spoil(&machine, &FILES, ALL);
-    let store =
-        internal::open_on(machine.medium(), options(), Follow::EveryCommit, Bounds::default()).expect("it opens").store;
+    let store = Store::open_on(machine.medium(), Options { follow: Some(Follow::EveryCommit), ..options() })
+        .expect("it opens")
+        .store;
     assert!(store.commit(Instant::ZERO, put("new", "", Expect::Any)).is_err());
-    internal::maintain(&store);
+    store.maintain();
     assert!(FILES.map(|name| machine.file(name)) == before);
 
     recover(&machine, &store);
@@ -138,7 +140,7 @@ fn abandoned_rows_do_not_return() {
     spoil(&machine, &FILES, ALL);
     let store = open(&machine);
     create(&store, "new");
-    internal::abandon_unread(&store).expect("abandoned");
+    store.abandon_unread().expect("abandoned");
 
     recover(&machine, &store);
     assert_eq!(names(&assert_intact(&machine, &pods(&store))), ["new"]);
@@ -162,7 +164,7 @@ fn unreadable_files_stay_in_place_on_a_full_or_read_only_disk() {
         spoil(&machine, &FILES, ALL);
         machine.fail(fault);
         let store = open(&machine);
-        assert!(is_incomplete(&store) && store.commit(Instant::ZERO, put("new", "", Expect::Any)).is_err());
+        assert!(store.is_incomplete() && store.commit(Instant::ZERO, put("new", "", Expect::Any)).is_err());
 
         recover(&machine, &store);
         assert!(pods(&store) == expected);
@@ -185,7 +187,7 @@ fn stale_copy_does_not_replace_an_unreadable_one() {
     machine.cure();
     spoil(&machine, &JOURNALS[1..], ALL);
     let store = open(&machine);
-    assert!(is_incomplete(&store));
+    assert!(store.is_incomplete());
     recover(&machine, &store);
     assert_eq!(names(&store), ["large", "new", "web"]);
 }
@@ -195,7 +197,7 @@ fn verification_erases_no_unreadable_page() {
     let (machine, expected) = killed();
     let store = open(&machine);
     machine.fail(Fault::Read);
-    internal::maintain(&store);
+    store.maintain();
 
     machine.boot(1);
     assert_intact(&machine.with_files(&JOURNALS), &expected);
@@ -214,8 +216,8 @@ fn both_copies_avoid_unwritable_pages() {
         store.commit(Instant::ZERO, large(&mut random, &(n % 3).to_string(), 30_000)).expect("written");
         assert_intact(&machine.with_files(&[JOURNALS[n % 2]]), &pods(&store));
     }
-    internal::maintain(&store);
-    assert!(!internal::needs_maintenance(&store));
+    store.maintain();
+    assert!(!store.needs_maintenance());
 }
 
 #[test]
@@ -227,7 +229,7 @@ fn journal_grows_past_unwritable_pages() {
     }
     assert!(store.commit(Instant::ZERO, put("new", "", Expect::Any)).is_err());
 
-    internal::maintain(&store);
+    store.maintain();
     create(&store, "new");
     machine.boot(1);
     create(&assert_intact(&machine, &pods(&store)), "newer");
@@ -298,9 +300,9 @@ fn late_key_unlocks_secrets() {
     spoil(&machine, &FILES, ALL);
     recover(&machine, &open(&machine));
     let store = open(&machine);
-    assert!(internal::unlock(&store) && store.object(&secret).is_none());
+    assert!(store.unlock() && store.object(&secret).is_none());
 
     machine.replace("key", original.file("key").expect("a key"));
-    assert!(!internal::unlock(&store));
+    assert!(!store.unlock());
     assert_eq!(&*store.object(&secret).expect("the Secret").body, b"hunter2");
 }

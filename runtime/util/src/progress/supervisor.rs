@@ -37,7 +37,6 @@ struct Loops {
 
 /// The totals of all loops that have run under one name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoopStatus {
     /// Number of times that [`STALL_TIMEOUT`] passed without progress.
     pub stalls: u64,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_test_support::client::{Response, send_request_over};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use serde_json::Value;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;

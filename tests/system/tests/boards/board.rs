@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use husk_card::internal::user_network;
+use husk_card::user_network;
 use husk_test_support::ports;
 use husk_test_support::wait::Wait;
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use husk_slots::internal::checksums;
+use husk_slots::checksums;
 use husk_slots::layout::{self, SLOT_SIZE};
 use husk_update::{RELEASE_FILE, Release, Slot, Status, UpdateSpec, Written, write_update};
 
@@ -73,7 +73,7 @@ impl Workstation {
         self.write("initramfs.img", initramfs);
         copy(["-o", "initramfs.img", "::"]);
         copy(["-o", checksums::FILE, "::"]);
-        image.set_len(husk_slots::fat::used_size(&image).expect("a file system")).expect("a size");
+        image.set_len(husk_slots::fat::used_size(&image, 0).expect("a file system")).expect("a size");
     }
 
     /// Creates the full update `VERSION.huskup`, as [`slot_image`](Self::slot_image) describes.

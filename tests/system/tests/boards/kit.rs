@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 
-use husk_slots::internal::{CARD_SIZE, Partitions};
+use husk_slots::{CARD_SIZE, Partitions};
 use husk_update::{Phase, Slot};
 use serde_json::{Value, json};
 

@@ -13,7 +13,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use husk_control_plane::Issued;
 use husk_prerequisites::{DNSMASQ, MOSQUITTO, Prerequisite, find_program};
 use husk_test_support::namespace::test_name;
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 

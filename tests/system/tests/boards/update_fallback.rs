@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use husk_slots::internal::Partition;
+use husk_slots::Partition;
 use husk_update::{Phase, Slot};
 use serde_json::Value;
 

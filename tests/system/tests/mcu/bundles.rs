@@ -41,7 +41,7 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
     let board = Board::with_pods(&single_actor_pod("first", "wait"));
     let pods = pod_with_containers("new", "Never", &[crate::mcu::manifests::trap("code", "")]);
     let file = board.bundle("new", &pods, "").expect("a bundle");
-    let good = husk_mcu_host::internal::flashed_part(&file);
+    let good = husk_mcu_host::flashed_part(&file);
     let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(index, byte)| byte ^ u8::from(index == at)));
     let bundle_after =
         |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);

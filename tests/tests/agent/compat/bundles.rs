@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 
-use husk_engine::internal::is_release_1_code;
+use husk_engine::is_release_1_code;
 use husk_test_support::fixtures;
 use husk_test_support::world::{SMALL_ADDRESS_SPACE, World};
 

@@ -71,7 +71,7 @@ fn play(plant: &Plant, render: &dyn Fn(&str) -> String) {
 fn wait_for_reading(device: &Device, unit: &str) {
     wait_for(&format!("a reading from the unit {unit}"), || {
         let pod = device.running().pop()?;
-        let log = device.world.container_log(husk_api::internal::json::name(&pod), "meter")?;
+        let log = device.world.container_log(husk_api::json::name(&pod), "meter")?;
         log.ends_with(&format!("read {unit}\n")).then_some(())
     });
 }

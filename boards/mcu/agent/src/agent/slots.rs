@@ -4,8 +4,8 @@
 //! on trial gets a single boot. If that boot ends before the bundle is accepted, whether through its own pods or a
 //! power loss, the next boot uses the previous bundle.
 
-use husk_core::internal::{self as shared, Health, Verdict};
 use husk_core::status::{ConditionStatus, Phase};
+use husk_core::trial::{Health, Verdict};
 use husk_core::{Input, reasons};
 use husk_mcu_wire::Slot;
 use husk_mcu_wire::bundle::{Bundle, BundleError};
@@ -43,7 +43,7 @@ enum Trial {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpdateState {
     Settled,
-    OnTrial(shared::Trial),
+    OnTrial(husk_core::trial::Trial),
     ShuttingDown,
 }
 
@@ -92,7 +92,7 @@ impl Agent<'_> {
         })?;
         if self.slots.trial == Trial::Begun {
             let deadline = self.hardware.clock.now() + u64::from(seconds) * 1000;
-            self.update_state = UpdateState::OnTrial(shared::Trial::new(deadline, MIN_READY_MS));
+            self.update_state = UpdateState::OnTrial(husk_core::trial::Trial::new(deadline, MIN_READY_MS));
         } else if self.slots != before {
             let _ = self.save_slots(self.slots);
         }

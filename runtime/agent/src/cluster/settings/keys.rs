@@ -6,9 +6,8 @@ use std::time::Duration;
 use husk_api::replica::is_replica_metadata;
 use husk_cluster::Backoff;
 use husk_core::status::Phase;
-use husk_images::internal::KeyRemoval;
-use husk_node::internal::{prepare, verify_without};
-use husk_util::internal::idle;
+use husk_images::KeyRemoval;
+use husk_util::idle;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::{sleep, timeout};
 
@@ -32,7 +31,7 @@ impl SettingsSync {
         let remaining = settings.document.trusted_keys.clone();
         let removal = KeyRemoval { removed: settings.removed_keys.clone(), remaining };
         for pod in self.pods_in_use().await.ok_or("cannot list the node's pods")? {
-            let result = idle(timeout(CHECK_TIMEOUT, Box::pin(verify_without(&self.node, &pod, &removal)))).await;
+            let result = idle(timeout(CHECK_TIMEOUT, Box::pin(self.node.verify_without(&pod, &removal)))).await;
             if let Err(cause) = result.unwrap_or_else(|_| Err("its registry does not respond".into())) {
                 let name = pod.metadata.name.as_deref().unwrap_or_default();
                 // The cluster may not see the pods of the local API, so only the node's log has their details.
@@ -56,7 +55,7 @@ impl SettingsSync {
 
             let mut is_complete = true;
             for pod in pods {
-                let check = prepare(&self.node, (*pod).clone(), self.keys.data_dir.clone());
+                let check = self.node.prepare((*pod).clone(), self.keys.data_dir.clone());
                 let result = idle(timeout(CHECK_TIMEOUT, check)).await;
                 is_complete &= matches!(result, Ok(Ok(_)));
                 if let Ok(Err(cause)) = result {

@@ -1,9 +1,9 @@
 //! Exchanges requests and results with the Node in the node's own API, in the same annotations as in a cluster.
 
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use husk_api::replica::{DEVICE, SETTINGS, SETTINGS_ATTEMPT, SETTINGS_NAMESPACE};
 use husk_apiserver::{NODES, Objects, SECRETS, StorageError};
-use husk_util::internal::idle;
+use husk_util::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

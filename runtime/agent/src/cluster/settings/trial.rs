@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::json::items;
+use husk_api::json::items;
 use husk_apiserver::{NODES, PODS, StorageError};
 use husk_cluster::{Backoff, Server, encode};
-use husk_core::internal::{Health, Trial, Verdict};
-use husk_util::internal::idle;
+use husk_core::trial::{Health, Trial, Verdict};
+use husk_util::idle;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -73,7 +73,7 @@ impl SettingsSync {
             if let Some(cause) = pods.iter().find_map(|pod| expected.failure(pod)) {
                 return Ok(cause);
             }
-            pods = Vec::from_iter(changes.next().await?.after.clone());
+            pods = Vec::from_iter(changes.next_update().await?.into_change()?.after);
         }
     }
 

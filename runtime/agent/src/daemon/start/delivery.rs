@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use husk_apiserver::{Api, Objects};
-use husk_images::bundle::{ForNode, Unsigned};
-use husk_images::internal::SavedStatus;
-use husk_util::internal::monitor;
+use husk_images::bundle::{ForNode, SavedStatus, Unsigned};
+use husk_node::Kubelet;
+use husk_util::monitor;
 use tokio::sync::watch;
 
 use super::State;
 use crate::DaemonConfig;
-use crate::node::LocalNode;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::owners::Owners;
@@ -25,7 +24,7 @@ pub(super) async fn bind_shipments(config: &DaemonConfig, state: &State) -> Arc<
     let binding = retention.clone();
 
     // The retention's loop logs an error, and tries again.
-    let _ = husk_engine::task::spawn_blocking(move || binding.bind_shipments()).await;
+    let _ = husk_util::task::spawn_blocking(move || binding.bind_shipments()).await;
     retention
 }
 
@@ -35,7 +34,7 @@ pub(super) fn start_uploads(
     config: &DaemonConfig,
     state: &State,
     api: &Api,
-    node: &LocalNode,
+    node: &Kubelet,
     retention: &Arc<Retention>,
     rehearser: Rehearser,
     tasks: &mut Tasks,
@@ -60,7 +59,7 @@ pub(super) fn start_uploads(
         host_paths: node.images().host_paths().clone(),
         claimed: 0.into(),
     };
-    husk_apiserver::internal::set_uploads(api, Arc::new(uploads));
+    husk_apiserver::set_uploads(api, Arc::new(uploads));
     releases
 }
 
@@ -74,7 +73,7 @@ fn bundle_target(config: &DaemonConfig) -> ForNode {
 pub(super) async fn start_bundles(
     config: &DaemonConfig,
     objects: &Objects,
-    node: &LocalNode,
+    node: &Kubelet,
     tasks: &mut Tasks,
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;

@@ -21,20 +21,20 @@ const CONTROLLERS: [(&str, &str, &str); 5] = [
 
 /// Records the access of the images that have none, before any pod starts. Until that succeeds, all pods may use them.
 pub(super) async fn adopt_images(data_dir: &Path, state: &State) {
-    if husk_store::internal::is_incomplete(&state.store) {
+    if state.store.is_incomplete() {
         return;
     }
 
     let (images, store, references) = (ImageStore::of(data_dir), state.store.clone(), Arc::clone(&state.references));
     let adopt = move || {
         let with_keys = |pod: Pod| {
-            let keys = husk_node::internal::pull_keyring(&pod, &*references);
+            let keys = husk_node::pull_keyring(&pod, &*references);
             (pod, keys)
         };
         images.adopt(&mut pods(&store).map(with_keys))
     };
 
-    if let Ok(Err(error)) = husk_engine::task::spawn_blocking(adopt).await {
+    if let Ok(Err(error)) = husk_util::task::spawn_blocking(adopt).await {
         tracing::warn!(%error, "cannot record which pods may use the stored images");
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
-use husk_util::internal::OwnProxy;
+use husk_util::OwnProxy;
 
 use super::*;
 

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_images::bundle::{BundleError, BundleHeader, ForNode, SignaturePolicy, Trust, Unsigned};
-use husk_images::bundle::{finish_interrupted_import, installed, ledger};
-use husk_images::internal::{InstalledContents, Installer, Report, Waiting, managed_keys_or};
-use husk_images::{Digest, StoreError, is_layout};
-use husk_util::internal::{SmallMap, idle, next_tick, run_blocking};
+use husk_images::bundle::{
+    BundleError, BundleHeader, ForNode, InstalledContents, Installer, Report, SignaturePolicy, Trust, Unsigned,
+    finish_interrupted_import, installed, ledger,
+};
+use husk_images::{Digest, StoreError, Waiting, is_layout, managed_keys_or};
+use husk_util::{SmallMap, idle, next_tick, run_blocking};
 use tokio::sync::Notify;
 
 use super::listing::{Fingerprint, age, is_archive, list, stamp};
@@ -233,7 +234,7 @@ impl Inbox {
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
         self.is_importing.store(true, Ordering::Release);
         let (trust, problems) = self.config.policy().trust(&self.data_dir);
-        let may_lack_key = problems.iter().any(husk_images::internal::is_read_failure);
+        let may_lack_key = problems.iter().any(husk_images::bundle::is_read_failure);
         let reported =
             std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
         let new = problems.into_iter().filter(|problem| !reported.contains(&problem.to_string()));

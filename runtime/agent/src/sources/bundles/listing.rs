@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use husk_images::is_layout;
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 
 /// Maximum number of inbox entries that are scanned.
 const MAX_ENTRIES: usize = 1000;

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use husk_engine::internal::{Shortage, check_descriptors};
 use husk_images::StoreError;
 use husk_images::bundle::BundleError;
-use husk_util::internal::refuses_writes;
+use husk_util::{Shortage, check_descriptors, refuses_writes};
 
 /// Number of blocks or inodes that must have been freed. A bundle that never fits must not be written at every scan.
 const MIN_FREED: u64 = 64;

@@ -3,12 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_api::internal::bundle::{Claim, name_of_file};
+use husk_api::bundle::{Claim, name_of_file};
 use husk_api::manifest::{Audience, Classes, Entry, Reader, Strictness, content_digest};
 use husk_api::static_pod::{self, Source, StaticPod};
 use husk_api::{Gates, Problem};
-use husk_apiserver::ManifestKinds;
-use husk_apiserver::internal::to_stored_version;
+use husk_apiserver::{ManifestKinds, to_stored_version};
 use husk_images::ImageTable;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};

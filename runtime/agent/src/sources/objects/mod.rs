@@ -11,12 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::Problem;
-use husk_api::internal::bundle::{self, DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
+use husk_api::bundle::{DIGEST_ANNOTATION, MANIFEST_ANNOTATION};
 use husk_api::manifest::content_digest;
-use husk_apiserver::internal::Object;
-use husk_apiserver::internal::is_alias;
-use husk_apiserver::{Key, ManifestKinds, Resource};
+use husk_api::{Problem, bundle};
+use husk_apiserver::{Key, ManifestKinds, Object, Resource, is_alias};
 use serde_json::Value;
 use tokio::sync::watch;
 

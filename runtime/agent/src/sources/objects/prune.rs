@@ -1,9 +1,10 @@
 //! Deletes the objects whose documents have been removed.
 
-use husk_api::internal::bundle::is_kept;
+use husk_api::bundle::is_kept;
 use husk_api::static_pod::BUNDLE_PREFIX;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource, StorageError};
+use husk_apiserver::{
+    ApiError, DeleteOptions, Key, Object, ObjectRef, Preconditions, Registry, Resource, StorageError,
+};
 
 use super::{MANAGER, Snapshot, describe, file_of, stored_resources};
 

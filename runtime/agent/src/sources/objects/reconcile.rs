@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::RawObject;
-use husk_api::internal::bundle::is_kept;
-use husk_api::internal::{placeholder, view};
+use husk_api::bundle::is_kept;
 use husk_api::manifest::template_path;
-use husk_apiserver::internal::Object;
+use husk_api::{RawObject, placeholder, view};
 use husk_apiserver::{
-    ApiError, FieldValidation, Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions,
+    ApiError, FieldValidation, Key, NAMESPACES, Object, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions,
 };
-use husk_util::internal::{Backoff, RestartableLoop, idle};
+use husk_util::{Backoff, RestartableLoop, idle};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

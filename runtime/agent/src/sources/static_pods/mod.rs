@@ -23,14 +23,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use husk_api::Gates;
-use husk_api::internal::{trial, view};
 use husk_api::k8s::Pod;
 use husk_api::static_pod::{BUNDLE_PREFIX, Identity, StaticPod};
+use husk_api::{Gates, trial, view};
 use husk_core::io::PodUid;
-use husk_node::NodeUpdate;
 use husk_node::pod::directory::remove;
-use husk_util::internal::{idle, inherit, monitor, next_tick, run_blocking};
+use husk_node::{Kubelet, NodeUpdate};
+use husk_util::{idle, inherit, monitor, next_tick, run_blocking};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -38,7 +37,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::scan::ManifestDirs;
 use self::spares::Spares;
-use crate::node::LocalNode;
 use crate::sources::contents::Offers;
 use crate::sources::dir_watcher::DirWatcher;
 use crate::sources::objects::Publisher;
@@ -117,13 +115,13 @@ pub struct StaticPods {
 
 impl StaticPods {
     /// Starts running the directory's manifests on a node.
-    pub fn start(config: StaticPodsConfig, node: Arc<LocalNode>) -> Self {
+    pub fn start(config: StaticPodsConfig, node: Arc<Kubelet>) -> Self {
         Self::restore(config, node, Vec::new(), Vec::new())
     }
 
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
-    pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
+    pub fn restore(config: StaticPodsConfig, node: Arc<Kubelet>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
         let preparer = kubelet_preparer(&node, PathBuf::new(), watch::Sender::default().subscribe());
         let substitutes = Substitutes { pods: watch::Sender::default().subscribe(), preparer };
         Self::restore_with(config, node, pods, leftovers, None, None, substitutes)
@@ -133,7 +131,7 @@ impl StaticPods {
     /// With `data_dir`, they may get spares.
     pub(crate) fn restore_with(
         config: StaticPodsConfig,
-        node: Arc<LocalNode>,
+        node: Arc<Kubelet>,
         pods: Vec<Pod>,
         leftovers: Vec<PathBuf>,
         releases: Option<(Offers, Publisher)>,
@@ -164,7 +162,7 @@ impl StaticPods {
             terminating: HashSet::new(),
             leftovers,
         };
-        Self { task: husk_engine::task::spawn(inherit(monitor("static-pods", reconciler.run()))), rescan, problems }
+        Self { task: husk_util::task::spawn(inherit(monitor("static-pods", reconciler.run()))), rescan, problems }
     }
 
     /// Triggers a scan, as a change notification does.
@@ -193,7 +191,7 @@ impl Drop for StaticPods {
 
 struct StaticPodReconciler {
     config: StaticPodsConfig,
-    node: Arc<LocalNode>,
+    node: Arc<Kubelet>,
     watchers: Vec<DirWatcher>,
     rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,

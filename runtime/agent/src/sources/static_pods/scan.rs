@@ -11,12 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_api::internal::bundle::{Claim, name_of_file};
+use husk_api::bundle::{Claim, name_of_file};
 use husk_api::manifest::{Strictness, content_digest};
 use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
-use husk_util::internal::FileVersion;
-use husk_util::internal::spare;
+use husk_util::{FileVersion, spare};
 
 use self::choice::manifest_key;
 use super::names::{self, is_manifest};

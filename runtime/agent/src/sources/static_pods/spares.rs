@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use husk_util::internal::spare;
+use husk_util::spare;
 
 use super::names::is_manifest;
 use crate::paths::is_reserved_for_node;

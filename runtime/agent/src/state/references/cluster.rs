@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_api::NetworkObjects;
-use husk_api::internal::trial::RESTORED;
 use husk_api::replica::is_replica;
+use husk_api::trial::RESTORED;
 use husk_cluster::{CopyKind, stored_token, token_name};
 use husk_core::selector::Labels;
-use husk_node::internal::NetworkUpdate;
 use husk_node::volumes::{BoundClaim, ClaimError};
-use husk_node::{References, ServiceAccounts};
+use husk_node::{NetworkUpdate, References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
 use serde::de::DeserializeOwned;
@@ -129,11 +128,12 @@ impl References for ClusterReferences {
     }
 
     fn network_objects(&self) -> NetworkObjects {
-        let mut objects = NetworkObjects::default();
-        objects.services = self.services().to_vec();
-        objects.endpoints = decode_copies(&self.copies.candidates(CopyKind::Endpoints));
-        objects.policies = decode_copies(&self.copies.candidates(CopyKind::Policy));
-        objects
+        NetworkObjects {
+            services: self.services().to_vec(),
+            endpoints: decode_copies(&self.copies.candidates(CopyKind::Endpoints)),
+            policies: decode_copies(&self.copies.candidates(CopyKind::Policy)),
+            ..NetworkObjects::default()
+        }
     }
 
     fn namespace_labels(&self) -> BTreeMap<String, Labels> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use husk_apiserver::{ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Resource, SERVICES};
-use husk_node::internal::NetworkUpdate;
+use husk_node::NetworkUpdate;
 use husk_store::{Change, ChangeKind, Object, ObjectKey, Scope, Store};
 use serde::de::DeserializeOwned;
 

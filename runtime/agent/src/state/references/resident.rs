@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::trial::{KEPT, KEPT_OBJECTS, visit_configuration};
-use husk_apiserver::PODS;
-use husk_apiserver::internal::Object;
+use husk_api::trial::{KEPT, KEPT_OBJECTS, visit_configuration};
+use husk_apiserver::{Object, PODS};
 use husk_store::{ObjectKey, Scope, Store};
-use husk_util::internal::{idle, next_tick, run_blocking};
+use husk_util::{idle, next_tick, run_blocking};
 use serde_json::Value;
 use tokio::sync::watch;
 

@@ -1,9 +1,8 @@
 use std::time::Duration;
 
-use husk_api::internal::object::encode;
+use husk_api::object::encode;
 use husk_apiserver::{DEPLOYMENTS, NODES, PODS, SECRETS, SERVICES};
-use husk_store::internal::{Follow, open};
-use husk_store::{Boot, Options};
+use husk_store::{Boot, Follow, Options};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -16,7 +15,8 @@ fn storage() -> (TempDir, StoreStorage) {
     let (sender, version) = watch::channel(0);
     let mut options = Options::new(Boot { id: "boot".into(), uptime: Duration::ZERO });
     options.on_change = Box::new(move |version| sender.send_modify(|latest| *latest = version));
-    let opened = open(&dir.path().join("state.redb"), options, Follow::Periodically, for_this_node()).expect("a store");
+    let options = Options { follow: Some(Follow::Periodically), bounds: for_this_node(), ..options };
+    let opened = Store::open(&dir.path().join("state.redb"), options).expect("a store");
 
     let store = Arc::new(opened.store);
     let clock = Clock::starting_at(opened.now);
@@ -83,7 +83,7 @@ async fn large_secrets_are_loaded_on_demand() {
     for name in ["a", "b", "c", "d", "e"] {
         let mut secret = object(name);
         secret["data"] = data.clone();
-        secret["metadata"]["annotations"][husk_apiserver::internal::LAST_APPLIED] = "x".repeat(9000).into();
+        secret["metadata"]["annotations"][husk_apiserver::LAST_APPLIED] = "x".repeat(9000).into();
         storage.write(&SECRETS.key("a", name), Expected::Absent, secret).await.expect("stored");
     }
 

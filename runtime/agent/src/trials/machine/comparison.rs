@@ -1,6 +1,6 @@
 //! The start and the verdict of a comparison.
 
-use husk_api::internal::trial::{Comparison, Fault, Report, Retry, Subject, Visit};
+use husk_api::trial::{Comparison, Fault, Report, Retry, Subject, Visit};
 
 use super::duties::{self, Answer};
 use super::timers::{Timers, millis};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::trial::{Displaced, Duty, Fault, Good, Standing, Task};
+use husk_api::trial::{Displaced, Duty, Fault, Good, Standing, Task};
 use husk_release::{DutyReport, WorkReport};
 
 use crate::trials::observation::{Activity, ContainerState, Observation, Run};

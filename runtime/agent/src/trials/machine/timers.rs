@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use husk_api::internal::trial::{Fault, Policy};
+use husk_api::trial::{Fault, Policy};
 
 use super::duties::Answer;
 use crate::trials::observation::{Activity, ContainerState, Observation};

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::trial::{
-    self, Comparison, Displaced, Duty, Fault, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task,
-    Visit,
+use husk_api::trial::{
+    Comparison, Displaced, Duty, Fault, Good, Kept, Place, Record, Reference, Retry, Standing, Subject, Task, Visit,
 };
-use husk_api::internal::view;
+use husk_api::{trial, view};
 use serde_json::Value;
 
 use super::duties::{covers, duty, is_known};

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{Field, Warnings, pod, volumes};
-use crate::object::template_path;
-use crate::untyped::text;
+use crate::json::text;
+use crate::typed_object::template_path;
 use crate::validate::names;
 use crate::view;
 

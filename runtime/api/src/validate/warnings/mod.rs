@@ -12,9 +12,8 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::amount;
-use crate::untyped::{items, text};
-use crate::{keys, mistakes};
+use crate::json::{items, text};
+use crate::{amount, keys, mistakes};
 
 /// Maximum number of warnings about one object.
 const MAX_WARNINGS: usize = 100;

@@ -1,7 +1,7 @@
 //! Warnings about node selectors, affinities and spread constraints.
 
 use super::{Field, Warnings};
-use crate::untyped::text;
+use crate::json::text;
 use crate::validate::names;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 
 use super::{Field, Quoted, Warnings, placement, ports, volumes};
-use crate::untyped::text;
+use crate::json::text;
 
 const USE_SYSCTLS: &str = "non-functional in v1.11+; use the \"sysctls\" field instead";
 const USE_SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";

@@ -1,6 +1,6 @@
 //! The checks of the level `baseline`.
 
-use husk_api::internal::view::{SecurityContext, Sysctl};
+use husk_api::view::{SecurityContext, Sysctl};
 
 use super::images::image_paths;
 use super::rule::{Rule, Violation};

@@ -1,7 +1,8 @@
 //! Image names that can refer to any file on the node. Upstream has no such names, and so no such rule.
 
-use husk_api::internal::modules::{MODULES_ANNOTATION, split_stored_name};
-use husk_api::internal::view::{self, Container, Pod};
+use husk_api::modules::{MODULES_ANNOTATION, split_stored_name};
+use husk_api::view;
+use husk_api::view::{Container, Pod};
 use serde_json::Value;
 
 use super::rule::Violation;

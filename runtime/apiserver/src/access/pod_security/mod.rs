@@ -9,8 +9,9 @@ mod subject;
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::view::{self, Pod};
 use husk_api::manifest::template_path;
+use husk_api::view;
+use husk_api::view::Pod;
 use serde_json::Value;
 
 use self::images::{images, with_stored_names};

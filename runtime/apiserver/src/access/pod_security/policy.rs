@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use husk_api::internal::view::Map;
+use husk_api::view::Map;
 use husk_api::{ErrorKind, FieldError};
 
 const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";

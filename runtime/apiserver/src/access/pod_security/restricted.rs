@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view::SecurityContext;
+use husk_api::view::SecurityContext;
 
 use super::baseline;
 use super::rule::{Rule, Violation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view::{Container, Json, Pod, PodSpec, SecurityContext};
+use husk_api::view::{Container, Json, Pod, PodSpec, SecurityContext};
 
 /// A pod or a pod template, and the version of the standard that it is checked against.
 pub(super) struct Subject<'a> {

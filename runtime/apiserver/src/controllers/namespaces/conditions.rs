@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::{Value, json};
 
 use crate::metadata::now;

@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use husk_api::internal::view;
-use husk_util::internal::SmallMap;
+use husk_api::view;
+use husk_util::SmallMap;
 use serde_json::{Value, json};
 
 use crate::controllers::pod_state::PodState;

@@ -14,9 +14,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use husk_api::internal::view;
-use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
-use husk_util::internal::SmallMap;
+use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE, view};
+use husk_util::SmallMap;
 
 use self::reconcile::Pending;
 use super::pod_state::PodState;

@@ -2,10 +2,9 @@
 
 use std::hash::Hasher as _;
 
-pub(super) use husk_api::internal::json::name;
-use husk_api::internal::view;
-use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
-use husk_util::internal::SmallMap;
+pub(super) use husk_api::json::name;
+use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE, view};
+use husk_util::SmallMap;
 use serde_json::{Value, json};
 
 use super::backends::{Backend, Groups};

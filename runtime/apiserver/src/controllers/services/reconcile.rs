@@ -4,9 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::DEFAULT_NAMESPACE;
-use husk_api::internal::view;
-use husk_util::internal::SmallMap;
+use husk_api::{DEFAULT_NAMESPACE, view};
+use husk_util::SmallMap;
 use serde_json::Value;
 
 use super::plan::{self, Inputs, name};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use http_body_util::BodyExt as _;
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use husk_api::replica::is_replica;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, HeaderValue};
@@ -97,8 +97,9 @@ impl Kubelet<'_> {
             let stored = self.api.objects().get(&PODS.key(location.namespace(), name)).await;
             let stored = stored.map_err(|error| ApiError::internal(error.to_string()))?;
             // The timeline of a removed pod does not tell who has created it. It holds only the states of containers.
-            let is_hidden = stored.map_or(subresource.door != Endpoint::Timeline, |pod| !self.access.is_visible(&pod));
-            return match subresource.door {
+            let is_hidden =
+                stored.map_or(subresource.endpoint != Endpoint::Timeline, |pod| !self.access.is_visible(&pod));
+            return match subresource.endpoint {
                 Endpoint::Log | Endpoint::Timeline if is_hidden => missing(),
                 Endpoint::Log | Endpoint::Timeline => Ok(self.api.handle(request).await),
                 _ => Err(read_only()),
@@ -123,8 +124,8 @@ impl Kubelet<'_> {
             return Ok(response);
         }
         let Ok(body) = response.into_body().collect().await;
-        let mut found = husk_api::internal::deep_json::parse(&body.to_bytes())
-            .map_err(|error| ApiError::internal(error.to_string()))?;
+        let mut found =
+            husk_api::deep_json::parse(&body.to_bytes()).map_err(|error| ApiError::internal(error.to_string()))?;
 
         let pods = self.pods().await?;
         let uids: BTreeSet<&str> = pods

@@ -5,7 +5,7 @@ pub(crate) mod device;
 mod resource_metrics;
 
 use async_trait::async_trait;
-use husk_api::internal::view;
+use husk_api::view;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONNECTION, HeaderValue};
 use hyper::{HeaderMap, Method, Request};
@@ -16,8 +16,7 @@ use crate::backend::Target;
 use crate::http::api::Api;
 use crate::http::health::{self, HealthEndpoint};
 use crate::http::proxy::scrape::scrape_pods;
-use crate::http::query::Query;
-use crate::http::query::percent_decode;
+use crate::http::query::{Query, percent_decode};
 use crate::http::respond::{self, Response};
 use crate::http::{container, exec, logs, metrics, port_forward};
 use crate::resources::PODS;
@@ -121,7 +120,7 @@ impl Kubelet<'_> {
                 Ok(respond::bytes(200, metrics::PROMETHEUS_TEXT, scraped.to_string().into()))
             }
             ("logs", []) => Ok(respond::bytes(200, PLAIN_TEXT, "agent\nsystem\n".into())),
-            ("logs", ["agent"]) => Ok(respond::bytes(200, PLAIN_TEXT, husk_util::internal::recent_log::text().into())),
+            ("logs", ["agent"]) => Ok(respond::bytes(200, PLAIN_TEXT, husk_util::recent_log::text().into())),
             ("logs", ["system"]) => self.system_log().await,
             ("device", _) => self.device(request).await,
             ("restart", []) => self.restart(Restart::Agent),

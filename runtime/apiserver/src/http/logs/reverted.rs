@@ -1,9 +1,9 @@
 //! Serves the end of the log of a pod that has failed its trial. The pod is gone, and its workload's record has the log.
 
-use husk_api::internal::bundle::RELEASES;
-use husk_api::internal::json::{name, uid};
-use husk_api::internal::trial::{self, RECORDS, Record};
-use husk_api::internal::view;
+use husk_api::bundle::RELEASES;
+use husk_api::json::{name, uid};
+use husk_api::trial::{RECORDS, Record};
+use husk_api::{trial, view};
 
 use crate::backend::{LogLine, LogSource, Target};
 use crate::http::api::Api;

@@ -12,7 +12,7 @@ mod spdy;
 mod target;
 mod tunnel;
 
-use husk_api::internal::view;
+use husk_api::view;
 use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::Value;
@@ -40,11 +40,6 @@ const MAX_SESSION_CONNECTIONS: usize = 128;
 
 static SESSIONS: Semaphore = Semaphore::const_new(MAX_SESSIONS);
 static CONNECTIONS: Semaphore = Semaphore::const_new(MAX_CONNECTIONS);
-
-/// Returns whether a path refers to this subresource, which shares its `Endpoint` with `attach`.
-pub(crate) fn is_target(location: &Location) -> bool {
-    location.subresource.is_some_and(|subresource| subresource.name == "portforward")
-}
 
 /// Handles a port-forward request by upgrading the connection.
 pub(crate) async fn respond(

@@ -10,7 +10,7 @@ mod wire;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use husk_api::internal::schema::{Container, Field, Item, Presence, Struct, Tag};
+use husk_api::schema::{Container, Field, Item, Presence, Struct, Tag};
 use serde_json::{Map, Value};
 
 use self::wire::{Reader, Wire};

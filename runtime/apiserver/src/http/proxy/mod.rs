@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use husk_util::internal::http_client::{Stream, erase, start_http1};
+use husk_util::http_client::{Stream, erase, start_http1};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION};
@@ -30,7 +30,6 @@ use crate::http::respond::{Payload, Response};
 use crate::http::route::Location;
 use crate::http::serve::Completion;
 use crate::http::upgrade;
-use crate::resource::Subresource;
 use crate::status::ApiError;
 
 /// Maximum number of requests that are being forwarded.
@@ -49,11 +48,6 @@ static REQUESTS: Semaphore = Semaphore::const_new(MAX_REQUESTS);
 /// The extension of a response that comes from a pod.
 #[derive(Clone, Copy)]
 pub(crate) struct FromPod;
-
-/// Returns whether a path refers to this subresource, which shares its `Endpoint` with `attach`.
-pub(crate) fn is_target(location: &Location) -> bool {
-    location.subresource.is_some_and(|subresource| subresource.name == Subresource::PROXY.name)
-}
 
 /// Forwards a request, and returns the pod's response.
 pub(crate) async fn respond(

@@ -1,6 +1,6 @@
 //! Finds the pod and the port that `[SCHEME:]NAME[:PORT]` in the path of a proxied request refers to.
 
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use serde_json::Value;
 
 use crate::http::api::Api;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use husk_util::internal::tls::{Servers, client_config};
+use husk_util::tls::{Servers, client_config};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;

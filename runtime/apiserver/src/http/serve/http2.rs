@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::payer::paid_by;
+use husk_util::payer::paid_by;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::CONNECTION;

@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use husk_util::internal::payer::Payer;
+use husk_util::payer::Payer;
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -146,7 +146,10 @@ impl Client {
             _ => None,
         };
         let work = match endpoint {
-            None | Some(Endpoint::Log | Endpoint::Exec | Endpoint::Attach) => Work::Other,
+            None
+            | Some(Endpoint::Log | Endpoint::Exec | Endpoint::Attach | Endpoint::PortForward | Endpoint::Proxy) => {
+                Work::Other
+            }
             Some(_) => Work::Read,
         };
         caller.admit(work).await.map(Some)

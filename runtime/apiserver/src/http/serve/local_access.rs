@@ -7,7 +7,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use husk_util::internal::{inherit, monitor};
+use husk_util::{inherit, monitor};
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 use serde_json::json;

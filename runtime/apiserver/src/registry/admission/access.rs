@@ -1,7 +1,7 @@
 //! Admission for access control: the node's marks, privilege escalation, the ServiceAccounts of pods, and Pod Security.
 
-use husk_api::internal::{node_marks, view};
 use husk_api::manifest::template_path;
+use husk_api::{node_marks, view};
 use serde_json::{Value, json};
 
 use super::Admission;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use husk_api::internal::view;
+use husk_api::view;
 
 use super::Admission;
 use crate::resources::ingresses::{CLASS_ANNOTATION, INGRESS_CLASSES, INGRESSES, is_default_class};

@@ -1,6 +1,6 @@
 //! Enforces LimitRanges, as upstream's admission plugin `LimitRanger` does.
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::quantity::Quantity;
 use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{ResourceList, Resources};

@@ -1,6 +1,6 @@
 //! The last step before an object is stored: the LimitRanges and ResourceQuotas of its namespace.
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 use super::limit_ranges;

@@ -3,8 +3,7 @@
 mod priority;
 mod runtime_class;
 
-use husk_api::internal::view;
-use husk_api::{Gate, from_json, k8s};
+use husk_api::{Gate, from_json, k8s, view};
 use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
 use husk_core::scheduling::Taint;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view;
+use husk_api::view;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use serde_json::Value;

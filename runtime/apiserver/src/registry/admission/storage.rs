@@ -1,7 +1,7 @@
 //! Admission of claims and volumes: the default class, the protection finalizers, and permission to expand a claim.
 
-use husk_api::internal::view;
 use husk_api::storage::{self, CLAIM_PROTECTION, VOLUME_PROTECTION};
+use husk_api::view;
 use serde_json::Value;
 
 use super::Admission;

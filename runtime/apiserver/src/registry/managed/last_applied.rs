@@ -1,6 +1,6 @@
 //! Lets `kubectl apply` move between client-side and server-side apply, by way of its annotation.
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 use super::set::FieldSet;

@@ -12,7 +12,7 @@ mod scale;
 mod set;
 mod walk;
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 use self::entries::{Entry, Manager, Operation};

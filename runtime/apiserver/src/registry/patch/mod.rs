@@ -3,7 +3,7 @@
 mod json_patch;
 mod strategic;
 
-use husk_api::internal::json::merge_patch;
+use husk_api::json::merge_patch;
 use serde_json::Value;
 
 use crate::resource::Resource;

@@ -1,6 +1,6 @@
 //! The table of HorizontalPodAutoscalers.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::Value;
 

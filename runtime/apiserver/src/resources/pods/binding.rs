@@ -1,6 +1,6 @@
 //! The `Binding` object, which names the node of a pod.
 
-use husk_api::internal::json::text;
+use husk_api::json::text;
 use husk_api::{ErrorKind, FieldError};
 use k8s_openapi::api::core::v1::Binding;
 use serde_json::Value;

@@ -1,7 +1,6 @@
 //! Mirror pods, which represent static pods in the API. Only the node may create them.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::{ErrorKind, FieldError, view};
 use serde_json::Value;
 
 /// Annotations that identify a static pod, its file and its version. The node starts nothing for an object with either

@@ -5,10 +5,9 @@ pub(super) mod binding;
 pub(crate) mod mirrors;
 mod strategy;
 
-use husk_api::internal::{default_pod_spec, drop_disabled_in_spec, review_pod, view};
 use husk_api::{
-    FieldError, Gates, PodRow, from_json, from_json_and_unknown, gates_with_used, validate_pod_update,
-    validate_pod_with,
+    FieldError, Gates, PodRow, default_pod_spec, drop_disabled_in_spec, from_json, from_json_and_unknown,
+    gates_with_used, review_pod, validate_pod_update, validate_pod_with, view,
 };
 use husk_core::qos::{self, QosClass};
 use husk_core::reasons::{POD_SCHEDULED, SCHEDULING_GATED, SCHEDULING_GATED_MESSAGE, UNSCHEDULABLE};
@@ -32,14 +31,14 @@ pub static PODS: Resource = Resource {
         endpoint("attach", Endpoint::Attach, &["create", "get"]),
         Subresource::BINDING,
         endpoint("ephemeralcontainers", Endpoint::EphemeralContainers, &["get", "patch", "update"]),
-        Subresource { name: "eviction", door: Endpoint::Eviction, kind: Some(EVICTION), verbs: &["create"] },
+        Subresource { name: "eviction", endpoint: Endpoint::Eviction, kind: Some(EVICTION), verbs: &["create"] },
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
         endpoint("log", Endpoint::Log, &["get"]),
-        endpoint("portforward", Endpoint::Attach, &["create", "get"]),
+        endpoint("portforward", Endpoint::PortForward, &["create", "get"]),
         Subresource::PROXY,
         endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
         endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
-        Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
+        Subresource { name: "timeline", endpoint: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
     ],
     strategy: Strategy {
         read,
@@ -77,7 +76,7 @@ pub static PODS: Resource = Resource {
 };
 
 const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'static str]) -> Subresource {
-    Subresource { name, door: endpoint, kind: None, verbs }
+    Subresource { name, endpoint, kind: None, verbs }
 }
 
 fn read(json: &Value) -> Result<DecodedObject, String> {
@@ -189,7 +188,7 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
     match (from_json::<Pod>(old), from_json_and_unknown::<Pod>(new)) {
         (Ok(mut before), Ok((after, _))) => {
             // Only a binding may set the node.
-            if let (Endpoint::Eviction, Some(before), Some(after)) = (endpoint, &mut before.spec, &after.spec) {
+            if let (Endpoint::Binding, Some(before), Some(after)) = (endpoint, &mut before.spec, &after.spec) {
                 before.node_name.clone_from(&after.node_name);
             }
             let gates = gates_with_used(&before, &node.gates);

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::json::items;
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError};
+use husk_api::json::items;
+use husk_api::{ErrorKind, FieldError, view};
 use husk_core::reasons::BUILT_IN_CONDITIONS;
 use serde_json::Value;
 
@@ -20,7 +19,7 @@ pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -
     match endpoint {
         Endpoint::Status => status(old, new),
         // The registry has derived the new pod from a binding.
-        Endpoint::Eviction => Vec::new(),
+        Endpoint::Binding => Vec::new(),
         Endpoint::EphemeralContainers => {
             let mut containers = new["spec"]["ephemeralContainers"].take();
             append_new_containers(&old["spec"]["ephemeralContainers"], &mut containers);

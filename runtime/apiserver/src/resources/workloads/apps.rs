@@ -1,6 +1,6 @@
 //! Definitions of the resources in the group `apps`.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Definitions of the resources in the group `batch`.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::Value;

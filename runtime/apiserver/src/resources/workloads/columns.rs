@@ -1,6 +1,6 @@
 //! The table columns and cells that the workload kinds share.
 
-use husk_api::internal::view;
+use husk_api::view;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -65,6 +65,6 @@ pub(super) fn selector(object: &Value) -> String {
     if object["kind"] == "ReplicationController" {
         return label_pairs(view::ReplicationController::new(object).spec().selector()).join(",");
     }
-    let selector = written.is_set().then(|| husk_api::internal::selector(written).ok()).flatten();
+    let selector = written.is_set().then(|| husk_api::selector(written).ok()).flatten();
     selector.map(|selector| selector.to_string()).unwrap_or_default()
 }

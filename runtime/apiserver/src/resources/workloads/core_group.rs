@@ -1,6 +1,6 @@
 //! Definitions of the workload resources in the core group.
 
-use husk_api::internal::view;
+use husk_api::view;
 use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 
 use super::columns::{self, NAME};

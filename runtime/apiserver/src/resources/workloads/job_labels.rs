@@ -1,7 +1,6 @@
 //! Generation of a Job's selector and of the labels that tie its pods to it.
 
-use husk_api::internal::view;
-use husk_api::{JOB_NAME_LABELS, JOB_UID_LABELS};
+use husk_api::{JOB_NAME_LABELS, JOB_UID_LABELS, view};
 use serde_json::Value;
 
 use crate::metadata::is_removable;

@@ -25,14 +25,14 @@ const STATUS: Subresource = Subresource::STATUS;
 /// The scale handler translates each write to an update of the workload's `spec.replicas`.
 const SCALE: Subresource = Subresource {
     name: "scale",
-    door: Endpoint::Main,
+    endpoint: Endpoint::Main,
     kind: Some(("autoscaling", "v1", "Scale")),
     verbs: &["get", "patch", "update"],
 };
 
 /// Removes the spec from a write to a workload's status. The write cannot change it, and decoding it is expensive.
 pub(crate) fn trim_status_write(resource: &Resource, subresource: Option<&Subresource>, object: &mut Value) {
-    if subresource.is_some_and(|subresource| subresource.door == Endpoint::Status)
+    if subresource.is_some_and(|subresource| subresource.endpoint == Endpoint::Status)
         && template::path(resource.kind).is_some()
     {
         if [JOBS.kind, REPLICATION_CONTROLLERS.kind].contains(&resource.kind) && object["metadata"].is_object() {

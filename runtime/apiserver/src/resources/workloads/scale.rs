@@ -1,7 +1,6 @@
 //! The `Scale` object, which presents the number of replicas of a workload.
 
-use husk_api::FieldError;
-use husk_api::internal::view;
+use husk_api::{FieldError, view};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use serde_json::{Value, json};
 

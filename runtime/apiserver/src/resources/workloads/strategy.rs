@@ -1,7 +1,6 @@
 //! The steps of create and update that all workload kinds share.
 
-use husk_api::internal::view;
-use husk_api::{ErrorKind, FieldError, WorkloadDefaults, WorkloadRules, from_json, from_json_and_unknown};
+use husk_api::{ErrorKind, FieldError, WorkloadDefaults, WorkloadRules, from_json, from_json_and_unknown, view};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use husk_apiserver::{Credentials, Listener, TokenFile, serve_connections};
 use husk_test_support::async_wait::{until, within};
-use husk_util::internal::tls::crypto_provider;
+use husk_util::tls::crypto_provider;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::{Request, Response};

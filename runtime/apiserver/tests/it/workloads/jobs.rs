@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use husk_api::RawObject;
 use husk_apiserver::{
-    Expected, JOBS, Key, Memory, NodeInfo, ObjectRef, Objects, Page, Registry, Scope, Shared, Storage, StorageError,
-    Watch, WriteOptions,
+    Expected, JOBS, Key, Memory, NodeInfo, Object, ObjectRef, Objects, Registry, Scope, Snapshot, Storage,
+    StorageError, Watch, WriteOptions,
 };
 use serde_json::{Value, json};
 
@@ -51,23 +51,23 @@ impl Storage for Colliding {
         self.memory.revision()
     }
 
-    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        self.memory.get(key).await
+    async fn read(&self, key: &Key) -> Result<Option<Object>, StorageError> {
+        self.memory.read(key).await
     }
 
-    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        self.memory.list(scope, after).await
+    async fn snapshot(&self, scope: &Scope, after: Option<&Key>) -> Result<Snapshot, StorageError> {
+        self.memory.snapshot(scope, after).await
     }
 
-    async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError> {
+    async fn write(&self, key: &Key, expected: Expected, object: Value) -> Result<Object, StorageError> {
         if object["kind"] == "Job" && !self.has_collided.swap(true, Ordering::Relaxed) {
             return Err(StorageError::Conflict);
         }
-        self.memory.put(key, expected, object).await
+        self.memory.write(key, expected, object).await
     }
 
-    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        self.memory.delete(key, revision).await
+    async fn erase(&self, key: &Key, revision: u64) -> Result<Object, StorageError> {
+        self.memory.erase(key, revision).await
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {

@@ -5,7 +5,7 @@ use std::fs;
 
 use anyhow::{Context, Result, anyhow};
 use husk_apiserver::{Credentials, ListedToken};
-use husk_card::internal::{Files, read_file};
+use husk_card::{Files, read_file};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -105,7 +105,7 @@ impl Adapted {
     fn adapt_board(&mut self) -> Result<()> {
         let bytes = self.files.remove(BOARD).unwrap_or_default();
         let text = husk_api::decode_text(&bytes).map_err(|error| anyhow!("the file {error}"))?;
-        let fields = husk_api::internal::parse_board_settings(&text)?.json_mut().take();
+        let fields = husk_api::parse_board_settings(&text)?.json_mut().take();
         let mut board: Board = Option::deserialize(fields)?.unwrap_or_default();
 
         self.omitted.extend(OMITTED_SECTIONS.into_iter().filter(|name| board.others.remove(*name).is_some()));

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use husk_card::internal::{Firmware, Machine, user_network};
+use husk_card::{Firmware, Machine, user_network};
 use tokio::net::TcpSocket;
 
 use super::process::find_program;

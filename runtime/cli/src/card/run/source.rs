@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use husk_card::internal::{CardImage, InstalledSystem, OverlayEntry, write_card};
+use husk_card::{CardImage, InstalledSystem, OverlayEntry, write_card};
 
 use super::adapt::Config;
 use crate::card::{Inputs, Progress};

@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, read_file_limited};
+use husk_util::{Durability, FileMode, Replacement, parent_dir, read_file_limited};
 use serde::{Deserialize, Serialize};
 
 use super::adapt::Adapted;

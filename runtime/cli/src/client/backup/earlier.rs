@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use husk_agent::internal::{BackupSummary, ClaimData, verify_backup};
+use husk_agent::{BackupSummary, ClaimData, verify_backup};
 
 /// Returns the reason to keep the file at `path`, if it may hold data that the `new` backup lacks.
 pub(super) fn reason_to_keep(path: &Path, new: &BackupSummary) -> Option<String> {

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::{parent_dir, sync_dir};
+use husk_util::{parent_dir, sync_dir};
 use rustix::fs::{AtFlags, CWD, linkat};
 
 use super::STDIO;

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use husk_agent::internal::{BackupSummary, verify_backup};
+use husk_agent::{BackupSummary, verify_backup};
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 

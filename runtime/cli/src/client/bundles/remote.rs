@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_images::internal::{Effect, Omitted, Order, Release, ReleaseState, Report, pack_directory, upload_file_name};
+use husk_images::bundle::{Effect, Release, ReleaseState, Report};
+use husk_images::{Omitted, Order, pack_directory, upload_file_name};
 use serde::Deserialize;
 
 use super::{BundleClient, ImportOptions, Purpose, ROUTE};

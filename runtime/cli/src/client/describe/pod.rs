@@ -1,7 +1,7 @@
 //! Describes pods in the format of `kubectl describe pod`.
 
-use husk_api::internal::trial::{SIMULATED_CONDITION, VARIABLES_CONDITION, WORKING_CONDITION};
-use husk_api::internal::view;
+use husk_api::trial::{SIMULATED_CONDITION, VARIABLES_CONDITION, WORKING_CONDITION};
+use husk_api::view;
 use husk_core::qos::qos_class;
 use jiff::Timestamp;
 use serde_json::Value;

@@ -14,13 +14,13 @@ impl Exits {
     /// Fetches the rows of a pod. There are none if the server has no timeline for it, or denies access.
     #[cfg(feature = "tools")]
     pub(super) async fn fetch(agent: &crate::client::connection::Agent, pod: &serde_json::Value) -> Self {
-        let meta = husk_api::internal::view::meta(pod);
+        let meta = husk_api::view::meta(pod);
         let path = crate::client::exec::path(meta.namespace(), meta.name(), "timeline");
         let document = agent.json(crate::client::connection::ApiRequest::get(path)).await.ok();
         let document = document.and_then(|json| serde_json::from_value::<husk_timeline::Document>(json).ok());
 
         let mut rows = document.map(|document| document.changes).unwrap_or_default();
-        rows.retain(|row| row.kind == husk_timeline::Kind::Event && row.what == husk_timeline::internal::USAGE);
+        rows.retain(|row| row.kind == husk_timeline::Kind::Event && row.what == husk_timeline::USAGE);
         Self(rows)
     }
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::trial::KEPT;
 use husk_api::replica::is_replica;
+use husk_api::trial::KEPT;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use husk_api::manifest::Entry;
 use husk_engine::{Image, ImageError};
-use husk_images::internal::{Omitted, digest, pack_directory, upload_file_name};
+use husk_images::{Digest, Omitted, pack_directory, upload_file_name};
 use serde_json::Value;
 
 use super::{Digests, Modules, has_rollouts, recorded_digests, template_annotation};
@@ -151,7 +151,7 @@ async fn store_one(
         let module = Image::read_module(path).map_err(Failure::other)?;
         let mut file = tempfile::tempfile().map_err(failed)?;
         file.write_all(&module).map_err(failed)?;
-        (file, digest(&module))
+        (file, Digest::of(&module))
     };
 
     let upload = Upload::new(ROUTE, describe(resolved, path, &digest.to_string()), file).map_err(failed)?;

@@ -68,7 +68,7 @@ fn read(path: &Path) -> Result<(Bytes, Header), Error> {
     // The header comes first, because a card image or a device that was named by mistake may not fit into memory.
     (&reader).take(Header::MAX_SIZE as u64).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let header = Header::parse_unverified(&file)?;
-    husk_util::internal::check_size(header.file_size(), MAX_FILE_SIZE).map_err(Error::io(SUBJECT))?;
+    husk_util::check_size(header.file_size(), MAX_FILE_SIZE).map_err(Error::io(SUBJECT))?;
     reader.take(header.file_size()).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let (size, expected) = (file.len() as u64, header.file_size());
     if size < expected {

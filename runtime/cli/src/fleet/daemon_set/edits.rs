@@ -3,8 +3,8 @@
 //! A container reads its variables only when it starts. Its node reports that they are outdated, unless the node is
 //! offline or too old. For those nodes, the API server's times of the edit and of the pod's creation decide.
 
-use husk_api::internal::trial::{self, Usage};
-use husk_api::internal::view;
+use husk_api::trial::Usage;
+use husk_api::{trial, view};
 use husk_cluster::{Client, Error, encode};
 use serde_json::Value;
 

@@ -16,10 +16,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
-use husk_api::DEFAULT_NAMESPACE;
-use husk_api::internal::json::{is_terminating, uid};
-use husk_api::internal::trial::TRIAL;
-use husk_api::internal::{keys, mistakes, view};
+use husk_api::json::{is_terminating, uid};
+use husk_api::trial::TRIAL;
+use husk_api::{DEFAULT_NAMESPACE, keys, mistakes, view};
 use husk_cluster::{Client, Error, Patch, encode};
 use serde::Deserialize;
 use serde_json::{Value, json};

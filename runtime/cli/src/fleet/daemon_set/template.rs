@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use husk_api::internal::json::merge_patch;
-use husk_api::internal::{trial, view};
-use husk_api::{from_json, node_demand};
+use husk_api::json::merge_patch;
+use husk_api::{from_json, node_demand, trial, view};
 use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use husk_api::internal::trial::WAITING;
+use husk_api::trial::WAITING;
 
 use super::template::Template;
 use crate::fleet::node::Node;
@@ -237,7 +237,7 @@ fn requested(step: &str) -> Assessment {
 mod tests {
     use std::time::Duration;
 
-    use husk_api::internal::json::merge_patch;
+    use husk_api::json::merge_patch;
     use serde_json::json;
 
     use super::*;

@@ -1,8 +1,7 @@
 //! The memory that a container needs when its probes and hooks coincide.
 
 use husk_api::k8s::{Container, ExecAction, LifecycleHandler, Probe};
-use husk_engine::Container as Instance;
-use husk_engine::internal::{Need, exec_memory, has_http_handler, main_memory};
+use husk_engine::{Container as Instance, Need};
 
 /// The memory that one run of a container needs.
 #[derive(Clone, Debug, Default)]
@@ -24,9 +23,9 @@ impl Needs {
         let hook = |hook: Option<&LifecycleHandler>| command(hook.and_then(|hook| hook.exec.as_ref()));
         let hooks = container.lifecycle.as_ref();
 
-        let mut needs = Self { is_handler: has_http_handler(instance), ..Self::default() };
-        let main = needs.count("HTTP handler", main_memory(instance));
-        let mut exec = async |name, command: Vec<String>| needs.count(name, exec_memory(instance, &command).await);
+        let mut needs = Self { is_handler: instance.has_http_handler(), ..Self::default() };
+        let main = needs.count("HTTP handler", instance.main_memory());
+        let mut exec = async |name, command: Vec<String>| needs.count(name, instance.exec_memory(&command).await);
         let post_start = exec("postStart hook", hook(hooks.and_then(|hooks| hooks.post_start.as_ref()))).await;
         let startup = exec("startup probe", probe(&container.startup_probe)).await;
         let liveness = exec("liveness probe", probe(&container.liveness_probe)).await;

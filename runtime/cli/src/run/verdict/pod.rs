@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use husk_api::internal::health::{FailedProbe, Finding, Observation};
-use husk_api::internal::view;
+use husk_api::health::{FailedProbe, Finding, Observation};
 use husk_api::k8s::Pod;
-use husk_api::{WallClockEpoch, status_object};
+use husk_api::{WallClockEpoch, status_object, view};
 use husk_core::duration::HumanDuration;
 use husk_core::event::{Event, EventKind};
 use husk_core::io::{Outcome, Trap};
 use husk_core::runtime::StopReason;
 use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus};
 use husk_core::{reasons, signal};
-use husk_node::internal::HOOK_FAILED;
+use husk_node::HOOK_FAILED;
 use husk_release::{State, Task};
 use jiff::Timestamp;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_util::internal::FileVersion;
+use husk_util::FileVersion;
 
 use super::blocking;
 

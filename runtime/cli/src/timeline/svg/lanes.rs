@@ -159,7 +159,7 @@ fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane
 /// Returns the priority of an event's label. The events of every normal start get no label.
 fn rank(event: &Mark) -> Option<u8> {
     match event.reason.as_str() {
-        "Pulling" | "Pulled" | "Compiling" | "Created" | husk_timeline::internal::USAGE => None,
+        "Pulling" | "Pulled" | "Compiling" | "Created" | husk_timeline::USAGE => None,
         "Unhealthy" | "Killing" => Some(1),
         // The hatching already shows this.
         "BackOff" => Some(3),

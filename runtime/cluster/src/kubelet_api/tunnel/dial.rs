@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use husk_util::internal::http_client::{Body, Executor, start_http2};
+use husk_util::http_client::{Body, Executor, start_http2};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioTimer;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsConnector, rustls};
 
 use crate::client::dial::{Route, dial_tcp, has_direct_route};
 use crate::inbound::tls;

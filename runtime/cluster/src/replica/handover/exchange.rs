@@ -6,11 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::{trial, view};
 use husk_api::replica::HELD;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Objects, PODS, Scope, Shared, StorageError};
-use husk_util::internal::idle;
+use husk_api::{trial, view};
+use husk_apiserver::{Key, Object, Objects, PODS, Scope, Shared, StorageError};
+use husk_util::idle;
 use serde_json::{Value, json};
 
 use super::rules::{DEFAULT_PATIENCE, is_live_replica, is_other_of_same_workload, patience};

@@ -2,8 +2,8 @@
 //!
 //! The node never sees a successor that the scheduler cannot place, or that admission rejects.
 
-use husk_api::internal::{trial, view};
 use husk_api::k8s::Pod;
+use husk_api::{trial, view};
 use serde_json::{Value, json};
 
 use crate::context::Context;

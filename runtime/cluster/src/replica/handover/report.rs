@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_api::internal::trial::{self, CONDITION, HELD_PODS, RESTORED, REVERTED, WORKING_CONDITION};
-use husk_apiserver::PODS;
-use husk_apiserver::internal::Object;
-use husk_util::internal::{Allowance, idle};
+use husk_api::trial;
+use husk_api::trial::{CONDITION, HELD_PODS, RESTORED, REVERTED, WORKING_CONDITION};
+use husk_apiserver::{Object, PODS};
+use husk_util::{Allowance, idle};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

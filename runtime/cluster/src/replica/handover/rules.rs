@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
-use husk_api::internal::{trial, view};
 use husk_api::replica::{HAND_OVER, HELD, is_replica};
+use husk_api::{trial, view};
 use serde_json::Value;
 
 use crate::json::{has_finished, is_terminating, uid_of};

@@ -1,9 +1,8 @@
 //! Reads the records of trials, which the agent writes.
 
-use husk_api::internal::trial::{self, COMPARING, RECORDS, REVERTED, Record, Report};
-use husk_api::internal::view;
-use husk_apiserver::internal::Object;
-use husk_apiserver::{Key, Scope, StorageError};
+use husk_api::trial::{COMPARING, RECORDS, REVERTED, Record, Report};
+use husk_api::{trial, view};
+use husk_apiserver::{Key, Object, Scope, StorageError};
 use serde_json::Value;
 
 use crate::Error;

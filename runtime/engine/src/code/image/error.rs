@@ -4,12 +4,11 @@ use std::path::PathBuf;
 
 use super::{ModuleFile, imports};
 use husk_compiler::Target;
-use husk_util::internal::Shortage;
+use husk_util::Shortage;
 
 /// Error returned when an image cannot be opened or compiled. Each message names the file and, where there is one, the
 /// remedy.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImageError {
     /// The path does not exist.
     #[error("{path}: not found; give a .wasm file or a directory with one")]
@@ -183,9 +182,15 @@ pub enum ImageError {
         path: PathBuf,
     },
     /// The node lacked a resource to run the compiler or to load the code. The next attempt needs no delay.
-    #[doc(hidden)]
     #[error("{path}: could not be compiled: {detail}")]
-    Shortage { path: PathBuf, detail: String, shortage: Shortage },
+    Shortage {
+        /// Path of the module.
+        path: PathBuf,
+        /// The cause.
+        detail: String,
+        /// The kind of the shortage.
+        shortage: Shortage,
+    },
 }
 
 impl ImageError {
@@ -202,7 +207,6 @@ impl ImageError {
     }
 
     /// Returns the resource whose lack has caused the error, if any.
-    #[doc(hidden)]
     pub fn shortage(&self) -> Option<Shortage> {
         match self {
             Self::Shortage { shortage, .. } => Some(*shortage),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 use rustix::fs::{FileType, OFlags, Stat};
 use rustix::io::Errno;
 use tokio::io::Interest;

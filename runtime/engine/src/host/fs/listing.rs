@@ -8,7 +8,7 @@ use std::fs::File;
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt as _;
 
-use husk_util::internal::attributes;
+use husk_util::attributes;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use rustix::fs::{Mode, OFlags};
 
 use super::credentials::Credentials;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use husk_util::internal::remove_tree;
+use husk_util::remove_tree;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{DupFlags, Errno};
 

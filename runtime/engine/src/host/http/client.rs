@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use husk_util::internal::http_client::{erase, start_http1};
+use husk_util::http_client::{erase, start_http1};
 use hyper::header::PROXY_AUTHORIZATION;
 use hyper::{Request, Response, Uri};
 use tokio::sync::Semaphore;

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::http_client::Stream;
-use husk_util::internal::proxy::{Proxy, ProxyRules};
-use husk_util::internal::{Tunnel, open_tunnel};
+use husk_util::http_client::Stream;
+use husk_util::proxy::{Proxy, ProxyRules};
+use husk_util::{Tunnel, open_tunnel};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use hyper::http::uri::Scheme;

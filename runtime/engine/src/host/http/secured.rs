@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use husk_util::internal::http_client::Stream;
+use husk_util::http_client::Stream;
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::host::net::tls::Secured;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_util::internal::proxy::{ProxyRules, ProxySource};
+use husk_util::proxy::{ProxyRules, ProxySource};
 use tokio::sync::OnceCell;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -42,7 +42,7 @@ impl HttpClient {
     pub(crate) async fn tls_config(&self) -> Result<Arc<ClientConfig>, String> {
         let load = || async {
             let ca_files = self.0.ca_files.clone();
-            let loaded = husk_util::internal::task::spawn_blocking(move || load_tls_config(&ca_files)).await;
+            let loaded = husk_util::task::spawn_blocking(move || load_tls_config(&ca_files)).await;
             loaded.unwrap_or_else(|error| Err(error.to_string()))
         };
         // A failure is not remembered, so that a repaired file takes effect without a restart.
@@ -59,7 +59,7 @@ fn load_tls_config(ca_files: &[PathBuf]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     for path in ca_files {
-        let text = std::fs::read(path).map(|bytes| husk_util::internal::pem::normalize(&bytes));
+        let text = std::fs::read(path).map(|bytes| husk_util::pem::normalize(&bytes));
         let read = text.map_err(|error| error.to_string()).and_then(|text| {
             CertificateDer::pem_slice_iter(text.as_bytes())
                 .collect::<Result<Vec<_>, _>>()

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use husk_util::internal::payer::{Payer, connect_as};
+use husk_util::payer::{Payer, connect_as};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;

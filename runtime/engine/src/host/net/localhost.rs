@@ -6,7 +6,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use husk_util::internal::payer::Callers;
+use husk_util::payer::Callers;
 
 /// The kernel's table of IPv4 TCP sockets.
 const SOCKETS: &str = "/proc/thread-self/net/tcp";

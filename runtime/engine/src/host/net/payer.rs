@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_util::internal::payer::Payer;
+use husk_util::payer::Payer;
 
 use super::Network;
 use crate::limits::account::Account;

@@ -222,7 +222,7 @@ impl Forwarder {
                 Ok(()) => {}
                 Err(mpsc::error::TrySendError::Closed((stream, _))) => reset(stream),
                 Err(mpsc::error::TrySendError::Full(connection)) => {
-                    husk_util::internal::task::spawn(async move {
+                    husk_util::task::spawn(async move {
                         if let Err(mpsc::error::SendTimeoutError::Timeout((stream, _))) =
                             inbox.send_timeout(connection, BACKLOG_TIMEOUT).await
                         {

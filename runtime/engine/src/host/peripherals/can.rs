@@ -11,7 +11,7 @@ use super::bindings::claims::OpenError;
 use super::can_connection::{Connection, check_filters};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
-use super::peripheral::CAN_DOMAIN;
+use super::peripheral::Kind;
 
 /// A guest's handle to a CAN bus. After the interface went down it returns `closed` at least once, and it works again,
 /// with the same filters, when the interface is back.
@@ -33,7 +33,7 @@ struct State {
 impl OpenBus {
     /// Returns a handle, even while the interface is down.
     pub(super) async fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        let opened = Opened::find_in(claims, CAN_DOMAIN, name).ok_or(OpenError::NotClaimed)?;
+        let opened = Opened::find(claims, Kind::Can, name).ok_or(OpenError::NotClaimed)?;
         let handle = Self { opened, state: Arc::default() };
         let _ = handle.connect().await;
         Ok(handle)

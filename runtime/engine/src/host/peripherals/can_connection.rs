@@ -201,7 +201,7 @@ impl Drop for Connection {
         // The last owner can be a guest's handle, and closing a CAN socket waits for the kernel's lock on interfaces.
         if tokio::runtime::Handle::try_current().is_ok() {
             let socket = self.socket.take();
-            husk_util::internal::task::detach(move || drop(socket));
+            husk_util::task::detach(move || drop(socket));
         }
     }
 }

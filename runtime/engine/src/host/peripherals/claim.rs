@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use husk_util::internal::task::spawn_blocking_on;
+use husk_util::task::spawn_blocking_on;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -91,8 +91,8 @@ impl Claims {
     }
 
     /// Returns the claimed peripheral with the given domain and label.
-    fn find(&self, domain: &str, label: &str) -> Option<Peripheral> {
-        self.peripherals.iter().find(|device| device.domain() == domain && device.label() == label).cloned()
+    fn find(&self, kind: Kind, label: &str) -> Option<Peripheral> {
+        self.peripherals.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
     }
 
     /// Returns the claimed peripheral with this index in the container's list.
@@ -199,13 +199,7 @@ pub(super) struct Opened {
 impl Opened {
     /// Looks up the claimed peripheral with the given kind and label.
     pub(super) fn find(claims: &Arc<Claims>, kind: Kind, label: &str) -> Option<Self> {
-        Self::find_in(claims, kind.domain(), label)
-    }
-
-    /// Looks up the claimed peripheral with the given domain and label.
-    pub(super) fn find_in(claims: &Arc<Claims>, domain: &str, label: &str) -> Option<Self> {
-        let device = claims.find(domain, label)?;
-        Some(Self { claims: claims.clone(), device })
+        Some(Self { claims: claims.clone(), device: claims.find(kind, label)? })
     }
 
     /// Reports the cause of a call that has failed outside [`with`](Self::with).

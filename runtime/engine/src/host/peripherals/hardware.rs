@@ -55,7 +55,7 @@ pub fn serial_with_hang_up(
     drain: Drain,
 ) -> Hardware {
     let port = Arc::new(Port::new(port, hang_up, Some(drain)));
-    husk_util::internal::task::spawn(port.clone().close_on_hang_up());
+    husk_util::task::spawn(port.clone().close_on_hang_up());
     Hardware::new(Driver::Serial(port))
 }
 
@@ -179,7 +179,8 @@ impl Hardware {
             Driver::Spi(_) => Kind::Spi,
             Driver::Pwm(_) => Kind::Pwm,
             Driver::Adc(_) => Kind::Adc,
-            Driver::Serial(_) | Driver::Can(_) => Kind::Serial,
+            Driver::Serial(_) => Kind::Serial,
+            Driver::Can(_) => Kind::Can,
         }
     }
 

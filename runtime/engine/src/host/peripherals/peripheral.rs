@@ -14,10 +14,6 @@ use super::hardware::Hardware;
 /// Minimum time between two attempts to reopen a claimed peripheral, however often its guest calls.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The prefix of the resource names of CAN buses. [`Kind`] is released and exhaustive, so they count as
-/// [`Kind::Serial`], and only this prefix distinguishes them.
-pub const CAN_DOMAIN: &str = "can.husk.dev";
-
 /// Kind of a peripheral, which determines the prefix of its resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
@@ -33,11 +29,13 @@ pub enum Kind {
     Adc,
     /// A serial port.
     Serial,
+    /// A CAN bus. Its probe is also called while it is claimed, so that it can report a bus-off state.
+    Can,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 6] = [Self::Gpio, Self::I2c, Self::Spi, Self::Pwm, Self::Adc, Self::Serial];
+    pub const ALL: [Self; 7] = [Self::Gpio, Self::I2c, Self::Spi, Self::Pwm, Self::Adc, Self::Serial, Self::Can];
 
     /// Returns the resource name prefix for this kind, such as `gpio.husk.dev`.
     pub fn domain(self) -> &'static str {
@@ -48,6 +46,7 @@ impl Kind {
             Self::Pwm => "pwm.husk.dev",
             Self::Adc => "adc.husk.dev",
             Self::Serial => "serial.husk.dev",
+            Self::Can => "can.husk.dev",
         }
     }
 
@@ -132,15 +131,6 @@ impl fmt::Debug for Peripheral {
     }
 }
 
-/// Creates a CAN bus. `probe` is also called while the bus is claimed, so that it can report a bus-off state.
-pub fn can_peripheral(
-    label: &str,
-    open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static,
-    probe: impl Fn() -> Result<(), String> + Send + Sync + 'static,
-) -> Peripheral {
-    Peripheral::from_parts(Kind::Serial, format!("{CAN_DOMAIN}/{label}"), Box::new(open), Some(Box::new(probe)))
-}
-
 impl Peripheral {
     /// Creates a peripheral that guests open by `label`, such as `relay-1`. `open` is called on demand and may block.
     pub fn new(kind: Kind, label: &str, open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static) -> Self {
@@ -167,14 +157,12 @@ impl Peripheral {
     }
 
     /// Returns a handle with which a container also starts while the peripheral is unplugged.
-    #[doc(hidden)]
     #[must_use]
     pub fn optional(self) -> Self {
         Self(self.0, Need::Optional)
     }
 
     /// Records the baud rate of a serial port. Only the first call has an effect.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_baud_rate(self, rate: u32) -> Self {
         let _ = self.0.baud_rate.set(rate);
@@ -182,13 +170,11 @@ impl Peripheral {
     }
 
     /// Returns the baud rate of a serial port, if it has been recorded.
-    #[doc(hidden)]
     pub fn baud_rate(&self) -> Option<u32> {
         self.0.baud_rate.get().copied()
     }
 
     /// Records that a script serves the peripheral.
-    #[doc(hidden)]
     #[must_use]
     pub fn simulated(self) -> Self {
         self.0.is_simulated.store(true, Ordering::Relaxed);
@@ -196,7 +182,6 @@ impl Peripheral {
     }
 
     /// Returns whether a script serves the peripheral.
-    #[doc(hidden)]
     pub fn is_simulated(&self) -> bool {
         self.0.is_simulated.load(Ordering::Relaxed)
     }
@@ -214,11 +199,6 @@ impl Peripheral {
     /// Returns the label by which guests open it, such as `relay-1`.
     pub fn label(&self) -> &str {
         self.0.name.split_once('/').map_or("", |(_, label)| label)
-    }
-
-    /// Returns the prefix of the resource name, such as `gpio.husk.dev`.
-    pub(super) fn domain(&self) -> &str {
-        self.0.name.split_once('/').map_or("", |(domain, _)| domain)
     }
 
     /// Checks that the peripheral is usable by opening it and putting it in its safe state. A claimed one is only
@@ -243,7 +223,7 @@ impl Peripheral {
 
     /// Checks an open CAN bus, whose controller can fail while its socket stays usable.
     fn check_claimed(&self, state: &State) {
-        if let Some(probe) = self.0.probe.as_ref().filter(|_| self.domain() == CAN_DOMAIN && state.hardware.is_some()) {
+        if let Some(probe) = self.0.probe.as_ref().filter(|_| self.kind() == Kind::Can && state.hardware.is_some()) {
             let checked = probe();
             self.health().error = checked.err();
         }
@@ -313,7 +293,6 @@ impl Peripheral {
     }
 
     /// Returns the risks and the unconfirmed settings that the driver has reported.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         self.health().warnings.clone()
     }

@@ -15,7 +15,8 @@ use super::{can_connection, port};
 
 /// Returns the index and the path, relative to the root, of each peripheral that has a poll file.
 pub(crate) fn paths(claimed: &[Peripheral]) -> impl Iterator<Item = (usize, String)> {
-    let pollable = claimed.iter().enumerate().filter(|(_, peripheral)| peripheral.kind() == Kind::Serial);
+    let pollable =
+        claimed.iter().enumerate().filter(|(_, peripheral)| matches!(peripheral.kind(), Kind::Serial | Kind::Can));
     pollable.map(|(index, peripheral)| (index, format!("dev/{}", peripheral.name())))
 }
 

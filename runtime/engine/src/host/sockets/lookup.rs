@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::pin::{Pin, pin};
 
 use async_trait::async_trait;
-use husk_util::internal::payer::paid_by;
+use husk_util::payer::paid_by;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::{self, Host as _, ResolveAddressStream};

@@ -22,7 +22,7 @@ mod udp;
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use husk_util::internal::payer::paid_by;
+use husk_util::payer::paid_by;
 use wasmtime::component::{Accessor, HasData, Linker, Resource, ResourceTable};
 use wasmtime_wasi::p2::bindings::sockets::network as p2;
 use wasmtime_wasi::p3::bindings::sockets::ip_name_lookup;

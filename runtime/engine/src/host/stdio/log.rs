@@ -194,7 +194,6 @@ impl Log {
     }
 
     /// Waits for an unread work report from the line `first` on, and returns the latest one.
-    #[doc(hidden)]
     pub async fn next_work_report(&self, first: u64) -> WorkReport {
         let mut deadline = None;
         loop {
@@ -271,7 +270,6 @@ impl Log {
     }
 
     /// Returns the memory that the retained lines occupy, in bytes.
-    #[doc(hidden)]
     pub fn memory(&self) -> u64 {
         let ring = self.ring();
         let overhead = ring.lines.capacity() * size_of::<RawLine>() + ring.lines.len() * ALLOCATION_OVERHEAD;
@@ -279,13 +277,11 @@ impl Log {
     }
 
     /// Drops the oldest lines, until at most `bytes` of text and line feeds remain.
-    #[doc(hidden)]
     pub fn truncate(&self, bytes: usize) {
         self.truncate_before(u64::MAX, bytes);
     }
 
     /// Like [`truncate`](Self::truncate), but keeps all lines from the sequence number `end` on.
-    #[doc(hidden)]
     pub fn truncate_before(&self, end: u64, bytes: usize) {
         let mut ring = self.ring();
         while ring.bytes.iter().sum::<usize>() + ring.lines.len() > bytes

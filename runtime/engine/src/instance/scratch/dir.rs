@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::remove_tree;
+use husk_util::remove_tree;
 
 /// A scratch directory that is removed with all its contents on drop.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use husk_util::internal::resolve_symlinks;
+use husk_util::resolve_symlinks;
 
 use super::{ScratchArea, is_nearly_full, own_prefix};
 use crate::error::RootError;

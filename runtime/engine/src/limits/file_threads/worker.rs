@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use husk_util::internal::task::spawn_blocking_on;
+use husk_util::task::spawn_blocking_on;
 use tokio::runtime::Handle;
 
 use crate::limits::owner::{is_switched, switch_to, try_thread};

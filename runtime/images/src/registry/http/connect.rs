@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use husk_util::internal::http_client::{Body, Stream, start_http1};
-use husk_util::internal::proxy::Proxy;
-use husk_util::internal::{Tunnel, open_tunnel, task};
+use husk_util::http_client::{Body, Stream, start_http1};
+use husk_util::proxy::Proxy;
+use husk_util::{Tunnel, open_tunnel, task};
 use hyper::Uri;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::HeaderValue;

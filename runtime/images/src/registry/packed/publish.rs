@@ -46,7 +46,7 @@ pub(in crate::registry) async fn publish(
                 Some(base) => read_base(registry, base).await?,
                 None => Vec::new(),
             };
-            let packed = husk_update::internal::pack(&old, &content).map_err(|error| local(error.to_string()))?;
+            let packed = husk_update::pack(&old, &content).map_err(|error| local(error.to_string()))?;
             if packed.len() > limit / 10 * 9 {
                 continue;
             }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use husk_util::internal::Backoff;
+use husk_util::Backoff;
 
 use crate::network::address::{Address, Route};
 

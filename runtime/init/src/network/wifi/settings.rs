@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use husk_util::internal::hex;
+use husk_util::hex;
 use ring::pbkdf2;
 
 use crate::network::link::Link;

@@ -57,7 +57,7 @@ fn board(root: &Path, name: &str) -> Result<String, Box<dyn std::error::Error>> 
             check_board_settings(&bytes)?;
 
             let text = husk_api::decode_text(&bytes).map_err(|error| error.to_string())?;
-            let mut settings = husk_api::internal::parse_board_settings(&text)?;
+            let mut settings = husk_api::parse_board_settings(&text)?;
             sections.extend(settings.json_mut().as_object().cloned().unwrap_or_default());
         }
     }

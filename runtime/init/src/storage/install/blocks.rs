@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use husk_slots::internal::{IMAGE_TABLES_END, Partition, Partitions, VENDOR_AREA, fat_image, fat_used_size};
+use husk_slots::{IMAGE_TABLES_END, Partition, Partitions, VENDOR_AREA, fat_image, fat_used_size};
 use husk_update::Slot;
 use rustix::fs::{Advice, fadvise};
 
@@ -153,7 +153,7 @@ fn write_verified(target: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use husk_slots::internal::{CARD_SIZE, Scheme, read_fat_file};
+    use husk_slots::{CARD_SIZE, Scheme, read_fat_file};
 
     use super::*;
 

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use husk_update::Slots as _;
-use husk_update::internal::{Escrow, RECOVERY_PUBLIC_KEY};
-use husk_util::internal::{separate_inode, sync_dir};
+use husk_update::{Escrow, RECOVERY_PUBLIC_KEY, Slots as _};
+use husk_util::{separate_inode, sync_dir};
 
 use super::{Key, Origin, SEALED_KEYS, protect_keys, read_blob, store, unseal};
 use crate::journal::log;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use husk_slots::internal::{DiskId, Partition};
+use husk_slots::{DiskId, Partition};
 use rustix::mount::{MountFlags, mount_remount};
 
 use super::{FLAGS, GLOBAL, mounted, read};

@@ -1,7 +1,7 @@
 //! Predicts whether Secure Boot accepts a program. The firmware enforces the decision, and the update's own signature
 //! has already authenticated the program.
 
-use husk_slots::internal::der::{certificate_fields, content};
+use husk_slots::der::{certificate_fields, content};
 use ring::digest::{SHA256, SHA384, SHA512, digest};
 use ring::signature::{self, UnparsedPublicKey};
 

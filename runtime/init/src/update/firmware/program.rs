@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
-use husk_slots::internal::der::{children, content};
+use husk_slots::der::{children, content};
 use ring::digest::{Context, Digest, SHA256};
 
 /// Offsets from the signature `PE`.

@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_core::io::{InstanceRef, PodUid};
-use husk_engine::Log;
-use husk_engine::internal::{RawLine, last_raw_lines};
+use husk_engine::{Log, RawLine, last_raw_lines};
 
 use super::files::{entries, file_id, stat};
 use super::format::{self, SavedLog};
@@ -140,7 +139,7 @@ impl Buffer {
 
         let (bytes, _) = self.encode(log, self.first, end);
         let new = self.path.with_file_name(".new");
-        fs::create_dir_all(husk_util::internal::parent_dir(&new))?;
+        fs::create_dir_all(husk_util::parent_dir(&new))?;
         fs::write(&new, &bytes).and_then(|()| fs::rename(&new, &self.path))?;
         Ok(bytes.len() as u64)
     }
@@ -166,8 +165,7 @@ impl Buffer {
 
 #[cfg(test)]
 mod tests {
-    use husk_engine::Stream;
-    use husk_engine::internal::raw_lines;
+    use husk_engine::{Stream, raw_lines};
 
     use super::*;
 

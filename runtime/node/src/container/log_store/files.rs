@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use husk_core::io::PodUid;
-use husk_util::internal::is_disk_fault;
+use husk_util::is_disk_fault;
 
 use super::format::{self, SavedLog};
 use super::policy::LogPolicy;

@@ -7,8 +7,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use husk_engine::internal::RawLine;
-use husk_engine::{Line, Stream};
+use husk_engine::{Line, RawLine, Stream};
 use jiff::Timestamp;
 
 const EXIT: &str = "exit";
@@ -17,7 +16,6 @@ const FRAMING: u64 = 41;
 
 /// The saved output of one instance of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SavedLog {
     /// The lines, oldest first. Their sequence numbers are not saved, and count from 0.
     pub lines: Vec<Line>,
@@ -38,7 +36,6 @@ pub fn saved_raw_lines(log: &SavedLog) -> Vec<RawLine> {
 
 /// The exit of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SavedExit {
     /// Time of the exit.
     pub time: SystemTime,

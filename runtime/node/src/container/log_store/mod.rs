@@ -20,10 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::{InstanceRef, PodUid};
-use husk_engine::internal::{next_raw_line, raw_lines};
-use husk_engine::{Log, LogConfig};
+use husk_engine::{Log, LogConfig, next_raw_line, raw_lines};
 use husk_timeline::{SavedTimeline, Timeline};
-use husk_util::internal::{inherit, monitor};
+use husk_util::{inherit, monitor};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -148,7 +147,6 @@ impl LogStore {
     }
 
     /// Like [`read`](Self::read), but may leave out the lines before `tail`.
-    #[doc(hidden)]
     pub fn read_tail(&self, pod: &PodUid, container: &str, id: &str, tail: Tail) -> Option<SavedLog> {
         self.0.directory.read_tail(pod, container, id, tail)
     }
@@ -171,7 +169,6 @@ impl LogStore {
     }
 
     /// Returns the ID under which [`read_tail`](Self::read_tail) finds the log of [`read_newest`](Self::read_newest).
-    #[doc(hidden)]
     pub fn newest_id(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<String> {
         self.0.directory.newest_id(pod, container, except)
     }
@@ -213,7 +210,7 @@ impl LogStore {
             buffers.remove_others(pods);
         }
 
-        husk_engine::task::spawn(inherit(monitor("saved-logs", writing::run(self.clone(), histories, restored))))
+        husk_util::task::spawn(inherit(monitor("saved-logs", writing::run(self.clone(), histories, restored))))
     }
 
     /// Records the start of an instance whose output begins at line `first` of the log.
@@ -222,10 +219,10 @@ impl LogStore {
         let mut state = self.state();
 
         let collector = (self.0.policy.persist == LogPersistence::All).then(|| {
-            husk_engine::task::spawn(self.clone().collect_output(instance.clone(), log.clone(), first)).abort_handle()
+            husk_util::task::spawn(self.clone().collect_output(instance.clone(), log.clone(), first)).abort_handle()
         });
         let copier = buffer.is_some().then(|| {
-            husk_engine::task::spawn(self.clone().buffer_output(instance.clone(), log.clone(), first)).abort_handle()
+            husk_util::task::spawn(self.clone().buffer_output(instance.clone(), log.clone(), first)).abort_handle()
         });
 
         let tasks = collector.into_iter().chain(copier).collect();

@@ -7,8 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use husk_core::io::InstanceRef;
-use husk_engine::Log;
-use husk_engine::internal::raw_lines;
+use husk_engine::{Log, raw_lines};
 
 use super::budget::Priority;
 use super::queue::Chunk;

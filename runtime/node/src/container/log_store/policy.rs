@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 /// The output that is saved to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
 pub enum LogPersistence {
     /// The end of each instance's output is saved when the instance exits, and the rest when the node needs its memory.
     Tail,
@@ -16,7 +15,6 @@ pub enum LogPersistence {
 
 /// The limits of saved logs. Sizes are in bytes. Start from `LogPolicy::default()`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogPolicy {
     /// The output that is saved.
     pub persist: LogPersistence,

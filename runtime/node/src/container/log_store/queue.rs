@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::PodUid;
-use husk_engine::internal::RawLine;
+use husk_engine::RawLine;
 
 use super::budget::{Budget, Priority};
 use super::format::{self, SavedExit};

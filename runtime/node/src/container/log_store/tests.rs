@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use husk_core::Instant;
-use husk_engine::internal::RawLine;
-use husk_engine::{Line, Stream};
+use husk_engine::{Line, RawLine, Stream};
 use tempfile::TempDir;
 
 use super::files::Writer;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 
 use husk_core::io::PodUid;
-use husk_util::internal::{idle, run_blocking};
+use husk_util::{idle, run_blocking};
 
 use super::LogStore;
 use super::budget::Priority;

@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Weak};
 
+use husk_core::compilation::{Tenant, make_room};
 use husk_core::eviction::{Observation, Signal};
-use husk_core::internal::{Shared, Tenant, make_room};
 use husk_core::io::{InstanceRef, PodUid};
+use husk_core::shortage::Shared;
 use husk_core::spec::RestartPolicy;
 use husk_core::{Input, Instant, reasons};
-use husk_engine::internal::Requester;
+use husk_engine::Requester;
 
 use super::Driver;
 use super::ending::RECLAIM_TIMEOUT;

@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use husk_core::Instant;
 use husk_core::eviction::{Candidate, PodUsage, Pressure, Verdict};
-use husk_core::internal::{MemoryLimit, POD_BYTES, Shared, Supply, evict, first_victim, ranked_memory};
 use husk_core::io::{InstanceRef, Outcome, PodUid, Trap};
-use husk_engine::Container;
-use husk_engine::internal::Counted;
+use husk_core::shortage::{MemoryLimit, POD_BYTES, Shared, Supply, ranked_memory};
+use husk_core::{Instant, evict, first_victim};
+use husk_engine::{Container, Counted};
 
 use super::{Driver, MAPPINGS_PER_MEMORY};
 use crate::driver::pressure::bytes;

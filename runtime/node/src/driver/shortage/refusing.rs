@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use husk_core::internal::{Leftovers, POD_BYTES, Places, Shared, Supply, Work, relief};
 use husk_core::io::{InstanceRef, PodUid};
+use husk_core::shortage::{Leftovers, POD_BYTES, Places, Shared, Supply, Work, relief};
 use husk_core::status::{ContainerState, Phase};
 use husk_core::{Input, reasons};
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
-use husk_engine::internal::can::{Filter, MAX_NODE_FILTERS, Permissions};
+use husk_engine::can::{Filter, MAX_NODE_FILTERS, Permissions};
 use serde::Deserialize;
 
 use super::simulator::Address;

@@ -21,9 +21,8 @@ use std::time::Duration;
 
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use husk_engine::{Peripheral, PeripheralKind};
-use husk_util::internal::{SmallMap, idle};
+use husk_util::{SmallMap, idle};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -95,7 +94,6 @@ impl Peripherals {
     }
 
     /// Returns a new set that also has the `others`. They replace peripherals of the same name.
-    #[doc(hidden)]
     #[must_use]
     pub fn with(&self, others: &[Peripheral]) -> Self {
         Self::new(self.0.all.values().chain(others).cloned())
@@ -159,7 +157,7 @@ impl Peripherals {
             return idle(std::future::pending()).await;
         }
         loop {
-            let deadline = husk_util::internal::next_tick(CHECK_INTERVAL).deadline();
+            let deadline = husk_util::next_tick(CHECK_INTERVAL).deadline();
             self.recheck_until(deadline).await;
             self.check().await;
         }
@@ -181,13 +179,11 @@ impl Peripherals {
     }
 
     /// Returns all peripherals, in the order of their names.
-    #[doc(hidden)]
     pub fn iter(&self) -> impl Iterator<Item = &Peripheral> {
         self.0.all.values()
     }
 
     /// Returns the names of the simulated peripherals.
-    #[doc(hidden)]
     pub fn simulated(&self) -> impl Iterator<Item = &str> {
         self.0.all.values().filter(|device| device.is_simulated()).map(Peripheral::name)
     }
@@ -204,7 +200,6 @@ impl Peripherals {
 
     /// Keeps the optional peripherals of a pod allocatable. That outlasts the pod, so that a cluster's scheduler, which
     /// ignores the annotation, can place its successor.
-    #[doc(hidden)]
     pub fn declare(&self, pod: &Pod) {
         let Some(spec) = pod.spec.as_ref().filter(|_| are_optional(pod) == Ok(true)) else { return };
 
@@ -288,8 +283,7 @@ fn claims(container: &Container) -> impl Iterator<Item = &str> {
 }
 
 fn is_peripheral(resource: &str) -> bool {
-    let is_can = resource.split_once('/').is_some_and(|(domain, _)| domain == CAN_DOMAIN);
-    is_can || PeripheralKind::of_resource(resource).is_some()
+    PeripheralKind::of_resource(resource).is_some()
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use husk_api::duration::ConfigDuration;
 use husk_engine::PeripheralKind;
-use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +23,6 @@ use super::simulator::{self, Address};
 /// All settings of a node's peripherals, by resource name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
-#[non_exhaustive]
 pub struct PeripheralSettings {
     /// The basic settings of all peripherals other than CAN buses. Only these are serialized.
     pub named: NamedPeripherals,
@@ -90,7 +88,6 @@ struct PortEntry {
 
 impl PeripheralSettings {
     /// Returns whether any peripheral is a CAN bus.
-    #[doc(hidden)]
     pub fn has_can_buses(&self) -> bool {
         !self.options.buses.is_empty()
     }
@@ -137,7 +134,6 @@ impl PeripheralSettings {
 
     /// Returns the name of each peripheral with the file of its hardware, which need not exist. A simulated peripheral
     /// and a virtual bus have none. Nothing is opened.
-    #[doc(hidden)]
     pub fn files(&self) -> Vec<(&str, Result<Option<PathBuf>, String>)> {
         let others = self.named.0.iter().map(|(name, configured)| match configured.simulator() {
             Some(_) => (name.as_str(), Ok(None)),
@@ -154,7 +150,6 @@ impl PeripheralSettings {
     ///
     /// # Errors
     /// Fails if there are no peripherals, or the address is invalid.
-    #[doc(hidden)]
     pub fn simulate(&mut self, address: &str) -> Result<(), String> {
         if self.named.0.is_empty() && !self.has_can_buses() {
             return Err("no peripheral is declared; add --config with a file that has `husk.devices`".into());
@@ -225,11 +220,6 @@ impl<'de> Visitor<'de> for Entries {
             if !husk_core::names::is_qualified_name(&name) {
                 return Err(bad_name(&name));
             }
-            if name.split_once('/').is_some_and(|(domain, _)| domain == CAN_DOMAIN) {
-                options.buses.insert(name, map.next_value()?);
-                continue;
-            }
-
             let Some(kind) = PeripheralKind::of_resource(&name) else { return Err(bad_name(&name)) };
             let configuration = match kind {
                 PeripheralKind::Gpio => PeripheralConfiguration::Gpio(options.add_pin(&name, map.next_value()?)),
@@ -238,32 +228,14 @@ impl<'de> Visitor<'de> for Entries {
                 PeripheralKind::Pwm => PeripheralConfiguration::Pwm(map.next_value()?),
                 PeripheralKind::Adc => PeripheralConfiguration::Adc(map.next_value()?),
                 PeripheralKind::Serial => PeripheralConfiguration::Serial(options.add_port(&name, map.next_value()?)),
+                PeripheralKind::Can => {
+                    options.buses.insert(name, map.next_value()?);
+                    continue;
+                }
             };
             named.0.insert(name, configuration);
         }
         Ok(PeripheralSettings { named, options })
-    }
-}
-
-impl From<NamedPeripherals> for PeripheralSettings {
-    fn from(named: NamedPeripherals) -> Self {
-        Self { named, options: Options::default() }
-    }
-}
-
-impl From<PeripheralSettings> for NamedPeripherals {
-    fn from(settings: PeripheralSettings) -> Self {
-        settings.named
-    }
-}
-
-impl<'de> Deserialize<'de> for NamedPeripherals {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let PeripheralSettings { named, options } = Deserialize::deserialize(deserializer)?;
-        if options != Options::default() {
-            return Err(Error::custom("line settings, bias, debouncing and CAN buses need `PeripheralSettings`"));
-        }
-        Ok(named)
     }
 }
 
@@ -274,7 +246,7 @@ fn invalid<E: fmt::Display>(name: &str) -> impl Fn(E) -> String {
 fn bad_name<E: Error>(name: &str) -> E {
     let domains = PeripheralKind::ALL.map(PeripheralKind::domain).join(", ");
     E::custom(format!(
-        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, {CAN_DOMAIN}, and NAME has \
+        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, and NAME has \
          letters, digits, `-`, `_` and `.`, 63 at most"
     ))
 }

@@ -4,8 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use husk_engine::Quota;
-use husk_engine::internal::FileThreads;
+use husk_engine::{FileThreads, Quota};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -62,7 +61,7 @@ impl Collector for ClaimCollector {
             // A hung claim stops only one round, because later ones skip a claim that is being measured.
             let quotas = Vec::from_iter(claims.iter().map(|(_, _, quota)| Arc::downgrade(quota)));
             let measure = move || quotas.iter().filter_map(Weak::upgrade).for_each(|quota| quota.remeasure());
-            husk_engine::task::spawn(FileThreads::default().run(measure));
+            husk_util::task::spawn(FileThreads::default().run(measure));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use husk_util::internal::{LoopStatus, Supervisor};
+use husk_util::{LoopStatus, Supervisor};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;

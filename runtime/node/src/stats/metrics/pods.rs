@@ -10,7 +10,7 @@ use husk_core::eviction::Signal;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
 use husk_core::status::{ContainerState, ContainerStatus, Phase, PodStatus};
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
-use husk_util::internal::SmallMap;
+use husk_util::SmallMap;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use husk_engine::remove_tree_in;
+use husk_util::remove_tree_in;
 use rustix::fs::{CWD, Dir, Mode};
 use uuid::Uuid;
 
@@ -64,7 +64,7 @@ impl Drop for SharedDir {
     fn drop(&mut self) {
         if let Some(own) = self.own().take().filter(|own| is_linked(&own.dir)) {
             // After a failure, the next process removes the directory.
-            let _ = husk_engine::remove_tree(&own.path);
+            let _ = husk_util::remove_tree(&own.path);
         }
     }
 }

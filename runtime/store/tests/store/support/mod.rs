@@ -8,8 +8,7 @@ pub(crate) mod sim;
 
 use std::time::Duration;
 
-use husk_store::internal::{self, Bounds, Follow, LOSS_FACT};
-use husk_store::{Batch, Boot, Expect, Limits, ObjectKey, OpenError, Opened, Options, Scope, Store};
+use husk_store::{Batch, Boot, Expect, Follow, LOSS_FACT, Limits, ObjectKey, OpenError, Opened, Options, Scope, Store};
 
 pub(crate) use sim::{Fault, Machine};
 
@@ -37,7 +36,7 @@ pub(crate) fn open(machine: &Machine) -> Opened {
 
 /// Opens a store with its journal, as the agent does, and asserts that it reports no loss.
 pub(crate) fn open_as_agent(machine: &Machine, options: Options, follow: Follow) -> Result<Opened, OpenError> {
-    let opened = internal::open_on(machine.medium(), options, follow, Bounds::default())?;
+    let opened = Store::open_on(machine.medium(), Options { follow: Some(follow), ..options })?;
     if follow == Follow::Periodically {
         assert!(opened.store.encrypt().is_ok() || machine.is_off());
     }

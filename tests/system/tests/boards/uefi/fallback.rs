@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use husk_slots::internal::{BootGuard, KERNEL_FILE, STARTER_FILE};
+use husk_slots::{BootGuard, KERNEL_FILE, STARTER_FILE};
 
 use crate::boards::kind::BOARD_SPEC;
 use crate::boards::update_fallback::{Damage, assert_falls_back, new_board};

@@ -46,9 +46,7 @@ fn overlays_give_the_same_tree_as_fdtoverlay() {
     description["deviceTrees"] = json!(["base.dtb"]);
     description["overlays"] = json!(["hat.dtb", "more.dtb"]);
     let board = Board::from_description(workstation, &description);
-    board
-        .workstation
-        .write("actual.dtb", husk_card::internal::section(&unified_kernel(&board), ".dtb-1").expect("a tree"));
+    board.workstation.write("actual.dtb", husk_card::section(&unified_kernel(&board), ".dtb-1").expect("a tree"));
     assert_eq!(run("dtc", "-q -s -O dts actual.dtb"), run("dtc", "-q -s -O dts expected.dtb"));
 }
 
@@ -209,7 +207,7 @@ fn pod_runs_on_imx8mp_evk() {
 
     let unified = unified_kernel(&board);
     for name in [".kernel", ".initrd", ".dtb-1"] {
-        board.workstation.write(&name[1..], husk_card::internal::section(&unified, name).expect(name));
+        board.workstation.write(&name[1..], husk_card::section(&unified, name).expect(name));
     }
 
     let machine = "-M imx8mp-evk -display none -serial null -serial stdio -kernel kernel -initrd initrd -dtb dtb-1 \

@@ -3,9 +3,9 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use husk_card::internal::Kit;
+use husk_card::Kit;
 use husk_prerequisites::{kubectl, pymodbus};
-use husk_slots::internal::{DiskId, NEW_DATA};
+use husk_slots::{DiskId, NEW_DATA};
 use husk_tests::tutorial::Tutorial;
 use husk_update::{Phase, Slot};
 use serde_json::json;

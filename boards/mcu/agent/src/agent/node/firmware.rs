@@ -5,7 +5,7 @@
 
 use core::ops::Range;
 
-use husk_core::internal::{Health, Trial, Verdict};
+use husk_core::trial::{Health, Trial, Verdict};
 use husk_mcu_wire::bundle::{Bundle, BundleError, DIGEST, MAGIC, SIGNATURE};
 use husk_mcu_wire::manifest::Manifest;
 use husk_mcu_wire::message::Cause;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use husk_api::internal::health;
-use husk_api::internal::trial::{self, Kept, Record, Report, STATIC_HASH, TRIAL};
-use husk_api::internal::view;
 use husk_api::replica::ANNOTATION;
+use husk_api::trial::{Kept, Record, Report, STATIC_HASH, TRIAL};
+use husk_api::{health, trial, view};
 use husk_release::{DutyReport, WorkReport};
 use serde_json::{Value, json};
 
@@ -260,5 +259,5 @@ fn observation(site: &Site<'_>) -> Observation {
 /// Returns the message of the pod's condition about failing duties.
 fn failing_duties(seen: &Observation) -> String {
     let reports = seen.containers.iter().filter_map(|container| Some((&*container.name, container.report.as_ref()?)));
-    husk_node::internal::failing_duties(&Vec::from_iter(reports)).unwrap_or_default()
+    husk_node::failing_duties(&Vec::from_iter(reports)).unwrap_or_default()
 }

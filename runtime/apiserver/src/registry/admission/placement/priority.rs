@@ -1,7 +1,7 @@
 //! Sets a pod's priority and preemption policy from its PriorityClass (META-08).
 
-use husk_api::internal::view;
 use husk_api::scheduling::PREEMPT_LOWER_PRIORITY;
+use husk_api::view;
 use serde_json::Value;
 
 use super::{Admission, forbidden, get};

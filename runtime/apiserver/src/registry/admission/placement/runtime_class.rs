@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 use super::{Admission, forbidden, get};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::view;
+use husk_api::view;
 use serde_json::Value;
 
 /// Returns the changes of an object's content, labels and annotations.

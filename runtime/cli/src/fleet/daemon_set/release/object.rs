@@ -3,11 +3,9 @@
 use std::fmt;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::internal::json::is_terminating;
-use husk_api::internal::view;
-use husk_api::{DEFAULT_NAMESPACE, from_json};
-use husk_cluster::internal::apply;
-use husk_cluster::{Client, encode};
+use husk_api::json::is_terminating;
+use husk_api::{DEFAULT_NAMESPACE, from_json, view};
+use husk_cluster::{Client, apply, encode};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_api::internal::json::{merge_patch, name};
-use husk_api::internal::trial::{self, DEADLINE, TRIAL};
-use husk_api::internal::view;
+use husk_api::json::{merge_patch, name};
 use husk_api::manifest::content_digest;
+use husk_api::trial::{DEADLINE, TRIAL};
+use husk_api::{trial, view};
 use serde_json::{Value, json};
 
 use crate::fleet::daemon_set::template::pod_template;

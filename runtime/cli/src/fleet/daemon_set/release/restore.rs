@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use husk_api::internal::json::uid;
-use husk_api::internal::view;
-use husk_cluster::internal::get_bytes;
-use husk_cluster::{Client, Patch};
+use husk_api::json::uid;
+use husk_api::view;
+use husk_cluster::{Client, Patch, get_bytes};
 use serde_json::{Value, json};
 
 use super::Release;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use husk_api::internal::json::{name, uid};
-use husk_api::internal::view;
+use husk_api::json::{name, uid};
+use husk_api::view;
 use husk_cluster::{Client, Patch, encode};
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use husk_util::internal::task::BoxFuture;
+use husk_util::task::BoxFuture;
 use tokio::runtime::Handle;
 use wasmtime::component::{Resource, ResourceTable, ResourceTableError};
 

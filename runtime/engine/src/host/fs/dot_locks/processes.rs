@@ -1,10 +1,9 @@
 //! The search for a program outside this process that may hold a lock directory.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
-use husk_confine::internal::{is_board, is_confined};
+use husk_confine::{is_board, is_confined};
 
 use super::FileId;
 
@@ -43,7 +42,7 @@ fn search(file: FileId) -> io::Result<bool> {
 
 /// Returns whether an entry of `/proc/PID/fd` refers to a file.
 fn refers_to(descriptor: &Path, file: FileId) -> bool {
-    use husk_util::internal::attributes;
+    use husk_util::attributes;
     use rustix::fs::{AtFlags, CWD};
 
     // Cached attributes suffice, and an unreachable file server would block the call otherwise.

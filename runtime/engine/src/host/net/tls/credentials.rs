@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use husk_util::internal::tls::{self, Chain, Servers};
+use husk_util::tls;
+use husk_util::tls::{Chain, Servers};
 use tokio_rustls::rustls::client::VerifierBuilderError;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use husk_engine::internal::note_warning;
-use husk_engine::{Adc, Hardware, Sample};
+use husk_engine::{Adc, Hardware, Sample, note_warning};
 
 use super::sysfs;
 use crate::host::peripherals::config::AdcChannel;

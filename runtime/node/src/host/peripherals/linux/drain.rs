@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use husk_engine::internal::Drain;
+use husk_engine::Drain;
 use rustix::io::retry_on_intr;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Mutex, oneshot};

@@ -4,8 +4,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 
 use embedded_hal::i2c::{Error as _, ErrorKind, ErrorType, I2c, NoAcknowledgeSource, Operation};
-use husk_engine::Hardware;
-use husk_engine::internal::{note_failure, note_warning};
+use husk_engine::{Hardware, note_failure, note_warning};
 use linux_embedded_hal::I2CError;
 use linux_embedded_hal::i2cdev::core::{I2CMessage as _, I2CTransfer as _};
 use linux_embedded_hal::i2cdev::linux::{LinuxI2CDevice, LinuxI2CError, LinuxI2CMessage};

@@ -19,8 +19,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use husk_engine::internal::with_connection_check;
-use husk_engine::{Hardware, Peripheral, PeripheralKind};
+use husk_engine::{Hardware, Peripheral, PeripheralKind, with_connection_check};
 use tokio::io::unix::AsyncFd;
 
 use self::drain::Drainer;
@@ -113,6 +112,7 @@ fn resolve(kind: PeripheralKind, location: &Path) -> Result<PathBuf, String> {
         PeripheralKind::Pwm => "/sys/class/pwm",
         PeripheralKind::Adc => "/sys/bus/iio/devices",
         PeripheralKind::Serial => "/sys/class/tty",
+        PeripheralKind::Can => can::INTERFACES,
     });
     let name = selector.find(class).map_err(failed)?;
     Ok(match kind {
@@ -140,7 +140,7 @@ fn with_path<E: Display>(path: &Path) -> impl Fn(E) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::host::peripherals::config::NamedPeripherals;
+    use crate::host::peripherals::settings::PeripheralSettings;
 
     // spec: RES-14
     #[test]
@@ -170,7 +170,8 @@ mod tests {
             (format!("serial.husk.dev/a: {{path: {file}}}"), ": Inappropriate ioctl"),
             (format!("serial.husk.dev/a: {{path: {dir}}}"), ": Is a directory"),
         ] {
-            let read = husk_api::parse_settings::<NamedPeripherals>(&format!("{{{peripheral}}}")).expect(&peripheral);
+            let read =
+                husk_api::parse_settings::<PeripheralSettings>(&format!("{{{peripheral}}}")).expect(&peripheral).named;
             let (name, configured) = read.0.iter().next().expect("one");
             let error = super::peripheral(name, configured).probe().expect_err(&peripheral).reason;
             assert!(error.contains(expected), "{peripheral}: {error}");
@@ -182,7 +183,7 @@ mod tests {
         let chip = tempfile::tempdir().expect("a directory");
         std::fs::write(chip.path().join("export"), "").expect("written");
         let text = format!("pwm.husk.dev/a: {{chip: {}, channel: 2, period: 1us}}", chip.path().display());
-        let read = husk_api::parse_settings::<NamedPeripherals>(&text).expect("valid");
+        let read = husk_api::parse_settings::<PeripheralSettings>(&text).expect("valid").named;
         let (name, configured) = read.0.iter().next().expect("one");
         let error = super::peripheral(name, configured).probe().expect_err("the directory never appears").reason;
         assert!(error.contains("pwm2/duty_cycle: No such file"), "{error}");

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use embedded_hal::pwm::{ErrorKind, ErrorType, SetDutyCycle};
-use husk_engine::Hardware;
-use husk_engine::internal::{note_failure, note_warning};
+use husk_engine::{Hardware, note_failure, note_warning};
 
 use super::sysfs;
 use crate::host::peripherals::config::PwmChannel;

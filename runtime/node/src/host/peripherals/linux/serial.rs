@@ -7,8 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
-use husk_engine::internal::{note_warning, serial_with_hang_up};
-use husk_engine::{Hardware, PeripheralKind};
+use husk_engine::{Hardware, PeripheralKind, note_warning, serial_with_hang_up};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 

@@ -4,8 +4,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 
 use embedded_hal::spi::{ErrorKind, ErrorType, Operation, SpiDevice};
-use husk_engine::Hardware;
-use husk_engine::internal::note_failure;
+use husk_engine::{Hardware, note_failure};
 use linux_embedded_hal::SpidevDevice;
 use linux_embedded_hal::spidev::{SpiModeFlags, SpidevOptions};
 use rustix::io::Errno;

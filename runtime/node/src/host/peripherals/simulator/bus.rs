@@ -7,7 +7,7 @@ use std::time::Duration;
 use embedded_hal::i2c::{self, I2c, NoAcknowledgeSource};
 use embedded_hal::spi::{self, SpiDevice};
 use husk_engine::Hardware;
-use husk_util::internal::hex;
+use husk_util::hex;
 
 use super::Endpoint;
 use super::link::{self, Failure, Link};

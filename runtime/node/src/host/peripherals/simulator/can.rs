@@ -5,9 +5,9 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use husk_engine::Hardware;
-use husk_engine::internal::can::{self, ErrorCode, Filter, Frame, FrameKind, Socket};
-use husk_util::internal::hex;
+use husk_engine::can::{ErrorCode, Filter, Frame, FrameKind, Socket};
+use husk_engine::{Hardware, can};
+use husk_util::hex;
 
 use super::Endpoint;
 use super::link::{self, Link, Listener};

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use embedded_hal::digital::{ErrorKind, ErrorType, InputPin, OutputPin};
-use husk_engine::internal::open_drain;
-use husk_engine::{Change, EdgeError, Edges, Hardware};
+use husk_engine::{Change, EdgeError, Edges, Hardware, open_drain};
 use tokio::time::Instant;
 
 use super::Endpoint;

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
-use husk_engine::internal::note_failure;
+use husk_engine::note_failure;
 
 use super::Address;
 use super::monitor::Monitor;

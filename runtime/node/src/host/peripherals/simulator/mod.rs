@@ -14,8 +14,7 @@ mod wire;
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use husk_engine::internal::{can::peripheral as can_bus, with_connection_check};
-use husk_engine::{Hardware, Peripheral, PeripheralKind};
+use husk_engine::{Hardware, Peripheral, PeripheralKind, with_connection_check};
 
 pub(super) use self::address::Address;
 use self::link::{Link, Listener};
@@ -106,5 +105,5 @@ pub(super) fn can_peripheral(address: Address, name: &str, settings: CanSettings
     let open = endpoint.opener(Box::new(move |endpoint| can::open(endpoint, &settings)));
 
     let label = endpoint.label().to_owned();
-    can_bus(&label, open, move || endpoint.check()).simulated()
+    Peripheral::with_probe(PeripheralKind::Can, &label, open, move || endpoint.check()).simulated()
 }

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use husk_engine::Hardware;
-use husk_engine::internal::serial_with_hang_up;
-use husk_util::internal::hex;
+use husk_engine::{Hardware, serial_with_hang_up};
+use husk_util::hex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Endpoint;

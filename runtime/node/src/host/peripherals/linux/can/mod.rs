@@ -7,8 +7,7 @@ mod socket;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use husk_engine::internal::{can, with_connection_check};
-use husk_engine::{Hardware, Peripheral};
+use husk_engine::{Hardware, Peripheral, PeripheralKind, can, with_connection_check};
 
 use self::interface::{History, InterfaceError};
 use self::netlink::Link;
@@ -25,7 +24,7 @@ pub(crate) fn can_peripheral(name: &str, settings: CanSettings) -> Peripheral {
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let checked = Arc::new(Bus { settings, history: Mutex::default() });
     let opened = checked.clone();
-    can::peripheral(label, move || opened.open(), move || checked.check())
+    Peripheral::with_probe(PeripheralKind::Can, label, move || opened.open(), move || checked.check())
 }
 
 /// Returns the name of a bus's network interface, with a USB selector resolved.

@@ -5,8 +5,8 @@ use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::sync::{Mutex, PoisonError};
 
-use husk_engine::internal::can::{ErrorCode, Filter, Frame, FrameKind, Socket};
-use husk_engine::internal::note_failure;
+use husk_engine::can::{ErrorCode, Filter, Frame, FrameKind, Socket};
+use husk_engine::note_failure;
 use libc::{CAN_EFF_FLAG, CAN_ERR_FLAG, CAN_MTU, CAN_RTR_FLAG, CANFD_MTU, SOL_CAN_RAW};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use rustix::io::Errno;

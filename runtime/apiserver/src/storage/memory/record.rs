@@ -102,11 +102,11 @@ mod tests {
 
     use super::*;
     use crate::resources::EVENTS;
-    use crate::{Involved, NAMESPACES, Objects, PackedMemory};
+    use crate::{Involved, Memory, NAMESPACES, Objects};
 
     #[tokio::test]
     async fn pod_event_is_canonical_and_takes_half_its_json() {
-        let objects = Objects::new(std::sync::Arc::new(PackedMemory::default()));
+        let objects = Objects::new(std::sync::Arc::new(Memory::default()));
         objects.insert(&NAMESPACES.key("", "default"), json!({})).await.expect("stored");
         let uid = uuid::Uuid::nil().to_string();
         let pod = json!({"metadata": {"name": "web-1", "namespace": "default", "resourceVersion": "5", "uid": uid}});

@@ -6,15 +6,16 @@ use husk_core::eviction::Observation;
 use husk_core::io::InstanceRef;
 use tokio::sync::Notify;
 
-pub use crate::code::cache::StaleCode;
+use crate::code::cache::StaleCode;
 use crate::code::image::{Image, ImageError};
-pub use crate::code::queue::Requester;
-pub use crate::code::usage::CompilerUsage;
+use crate::code::queue::Requester;
+use crate::code::usage::CompilerUsage;
 use crate::engine::Engine;
-use crate::instance::container::Container;
+use crate::host::dialer::Dialer;
+use crate::host::net::Attachment;
 use crate::instance::program::Program;
-pub use crate::instance::programs::NeededModules;
-pub use crate::limits::account::Counted;
+use crate::instance::programs::NeededModules;
+use crate::limits::account::Counted;
 
 /// Keeps programs loaded, and their code in the cache.
 #[derive(Default)]
@@ -38,7 +39,6 @@ impl LoadedCode {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Makes a guest wait when it cannot grow because the node is full. The result is then notified.
     pub fn arbitrate_memory(&self) -> Arc<Notify> {
@@ -90,12 +90,15 @@ impl Engine {
     pub fn remove_code(&self, stale: StaleCode) -> u64 {
         self.0.remove_code(stale)
     }
-}
 
-#[doc(hidden)]
-impl Container {
-    /// Returns the number of handles or linear memories of all instances.
-    pub fn count(&self, counted: Counted) -> u64 {
-        self.0.context.memory.count(counted)
+    /// Returns the number of root directories that the engine has created on the disk since the last call.
+    pub fn take_new_roots(&self) -> u32 {
+        self.0.scratch().take_new_roots()
+    }
+
+    /// Returns the sockets for an instance on a microcontroller, whose pod has the address `ip` on this node. The handles
+    /// differ from those of another `seed`.
+    pub fn remote_dialer(&self, attachment: &Attachment, ip: std::net::Ipv4Addr, seed: u16) -> Dialer {
+        crate::instance::network::remote_dialer(&self.0, attachment, ip, seed)
     }
 }

@@ -1,6 +1,6 @@
 //! The header of an object: the positions in its body of the fields that indexes, selectors and splicing need.
 
-use crate::internal::placeholder;
+use crate::placeholder;
 
 /// The byte offsets of a key and its value. All three are equal if the member is absent.
 #[derive(Clone, Copy, Default)]
