@@ -55,13 +55,13 @@ fn default_board_compiles_only_signed_modules() {
     workstation.bundle_with_flags("data/bundles/wasm.tar", &manifest(&[job("signed", "seven", &[])]), &[]);
     workstation.write("nine.wasm", exits_with(9));
     workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "nine", &[])]), "x86_64");
-    workstation.write("data/plain.wasm", exits_with(8));
+    workstation.write("data/volumes/plain.wasm", exits_with(8));
     let mut board = Board::new(workstation);
     board.power_on();
 
     assert_eq!(board.wait_for_exit("signed-husk"), "7 Error");
     assert_eq!(board.wait_for_exit("foreign-husk"), "9 Error");
-    board.create(&job("plain", "/data/plain.wasm", &[]));
+    board.create(&job("plain", "/data/volumes/plain.wasm", &[]));
     board.wait_for_message("plain", "SignatureValidationFailed");
 
     let cached = board.cached_code();
@@ -80,14 +80,14 @@ fn plain_module_runs_and_a_costly_one_fails_alone() {
     let workstation = Workstation::with(&[idle_pod("neighbour")]);
     let unsigned = CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false");
     workstation.write("data/config.yaml", format!("{unsigned}  compileTimeout: 2s\n"));
-    workstation.write("data/plain.wasm", exits_with(8));
-    workstation.write("data/costly.wasm", costly());
+    workstation.write("data/volumes/plain.wasm", exits_with(8));
+    workstation.write("data/volumes/costly.wasm", costly());
     let mut board = Board::new(workstation);
     board.power_on();
 
-    board.create(&job("costly", "/data/costly.wasm", &[]));
+    board.create(&job("costly", "/data/volumes/costly.wasm", &[]));
     board.wait_for_message("costly", "compilation exceeded the limit");
-    board.create(&job("plain", "/data/plain.wasm", &[]));
+    board.create(&job("plain", "/data/volumes/plain.wasm", &[]));
     assert_eq!(board.wait_for_exit("plain"), "8 Error");
     assert_eq!(app(&board.wait_until_ready("neighbour-husk"))["restartCount"], 0);
 }
@@ -98,7 +98,7 @@ fn run_only_board_needs_signed_code() {
     workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     // Otherwise an unsigned module is rejected before the agent checks for native code.
     workstation.write("data/config.yaml", CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false"));
-    workstation.write("data/plain.wasm", exits_with(0));
+    workstation.write("data/volumes/plain.wasm", exits_with(0));
     let mut board = Board::new(workstation);
     board.command = &BOARD_SPEC.run_only_command;
     board.power_on();
@@ -108,7 +108,7 @@ fn run_only_board_needs_signed_code() {
     assert!(refusal.contains(&remedy), "{refusal}");
     assert_eq!(board.request("GET", &format!("{}/foreign-husk", crate::boards::api::PODS), None).code, 404);
 
-    board.create(&job("plain", "/data/plain.wasm", &[]));
+    board.create(&job("plain", "/data/volumes/plain.wasm", &[]));
     board.wait_for_message("plain", &remedy);
     board.wait_until_ready("neighbour-husk");
 }
