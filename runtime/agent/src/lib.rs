@@ -80,7 +80,7 @@ cfg_if::cfg_if! {
             Configuration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskSettings, InvalidConfiguration,
             MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
         };
-        pub use daemon::{Daemon, DaemonError, DaemonConfig, open_objects};
+        pub use daemon::{Daemon, DaemonConfig, DaemonError, open_objects};
         pub use inspector::files::diagnostic_files;
         pub use managed::boot::NETWORK_UNPROVEN;
         pub use managed::{Managed, check_overrides};

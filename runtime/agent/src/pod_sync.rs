@@ -29,7 +29,6 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::DaemonConfig;
 use crate::health::Health;
 use crate::pod_object::{State, is_mirror, node_uid, uid_of};
 use crate::pod_sync::listing::{Listed, Listing};
@@ -84,7 +83,7 @@ impl PodSync {
         node: Arc<Kubelet>,
         objects: Objects,
         wall: Arc<WallClock>,
-        config: &DaemonConfig,
+        (base, gates): (PathBuf, Gates),
         records: Arc<RecordWriter>,
         restored: &[Shared],
         health: Arc<Health>,
@@ -95,8 +94,8 @@ impl PodSync {
             node,
             objects,
             wall,
-            base: config.node.data_dir.clone(),
-            gates: config.gates,
+            base,
+            gates,
             known,
             applied: 0,
             records,

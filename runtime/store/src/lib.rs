@@ -20,10 +20,10 @@
 //! # The journal
 //! The agent gives its store a journal: two files that each hold all contents, and repair each other. A transaction then
 //! costs one 4 KiB page in each, and the redb file is updated only for earlier versions. [`Store::open`] uses a journal
-//! that exists, but creates none.
+//! that exists, and creates one with [`Options::follow`].
 //!
 //! The agent also limits the size of its store, and leaves large Secrets and ConfigMaps in the journal until they are
-//! read. A store from [`Store::open`] has no limit, and holds all bodies in memory.
+//! read. Without [`Options::bounds`], a store has no limit, and holds all bodies in memory.
 //!
 //! # Data that is only in memory
 //! Statuses ([`Object::status`]) and objects of volatile resources (events) change often and can be reconstructed, so
@@ -32,7 +32,7 @@
 //!
 //! # Encryption
 //! An encrypted store encrypts [Secrets and tokens](is_secret_resource) with a device key, which it creates when it
-//! first needs one. [`Store::open_encrypted`] creates such a store, and [`Store::encrypt`] converts an existing one.
+//! first needs one. [`Options::follow`] decides this for a new store, and [`Store::encrypt`] converts an existing one.
 //!
 //! # Usage by the agent
 //! 1. Call [`Store::open`] first, and log and report its findings. Node time resumes from [`Opened::now`], using the

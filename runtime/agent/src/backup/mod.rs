@@ -27,12 +27,12 @@ use std::time::Duration;
 use husk_apiserver::{ApiError, Backups, Claims, Existing};
 use husk_images::bundle::{Trust, is_read_failure};
 use husk_images::managed_keys_or;
+use husk_node::KubeletConfig;
 use husk_store::Store;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use self::boards::BoardStores;
-use crate::DaemonConfig;
 
 /// The directory into which a backup is unpacked.
 const UNPACKING_DIR: &str = "restore.new";
@@ -61,13 +61,13 @@ pub(crate) struct NodeBackups {
 }
 
 impl NodeBackups {
-    pub(crate) fn new(store: &Arc<Store>, config: &DaemonConfig, boards: BoardStores) -> Self {
-        let keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone()).unwrap_or_default();
+    pub(crate) fn new(store: &Arc<Store>, node: &KubeletConfig, boards: BoardStores) -> Self {
+        let keys = node.trusted_keys.clone().unwrap_or_default();
         Self {
             store: Arc::downgrade(store),
-            data_dir: config.node.data_dir.clone(),
-            node_name: config.node.node_name.clone(),
-            key_paths: config.node.images_config.signed_only.then_some(keys),
+            data_dir: node.data_dir.clone(),
+            node_name: node.node_name.clone(),
+            key_paths: node.images_config.signed_only.then_some(keys),
             instance: uuid::Uuid::new_v4().to_string(),
             boards,
             has_staged: Mutex::new(false),

@@ -10,6 +10,7 @@ use husk_images::bundle::trusted_keys;
 use husk_node::KubeletConfig;
 
 use crate::managed::Managed;
+use crate::state::protected_files::ProtectedFiles;
 use crate::{BundlesConfig, Configuration, StaticPodsConfig, default_socket};
 
 /// Default of `shutdownGracePeriodCriticalPods` when `shutdownGracePeriod` is set.
@@ -54,6 +55,10 @@ pub struct DaemonConfig {
 }
 
 impl DaemonConfig {
+    pub(super) fn protected_files(&self) -> ProtectedFiles {
+        ProtectedFiles::new(&self.node, self.secure_listen.as_ref().map(|(_, dir)| dir.clone()))
+    }
+
     /// Logs the settings of the file that this daemon cannot apply.
     pub(super) fn warn_about_ignored(&self) {
         let husk = &self.file.husk;

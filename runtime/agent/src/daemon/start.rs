@@ -38,14 +38,13 @@ use crate::sources::objects::{Publisher, Subscriber};
 use crate::sources::rehearsals::Rehearser;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
 use crate::state::boot::boot;
-use crate::state::encryption;
 use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::{StoredReferences, resident};
 use crate::state::salvage::{self, PodHost};
 use crate::state::storage::StoreStorage;
-use crate::state::upkeep::{self, ProtectedFiles};
 use crate::state::wear::{self, Wear};
+use crate::state::{encryption, upkeep};
 use crate::status::disk_full::DiskMonitor;
 use crate::status::metrics_storage::{NodeMetrics, with_metrics};
 use crate::status::node_status::NodeStatusUpdater;
@@ -86,7 +85,7 @@ impl Daemon {
         husk_engine::start_launcher();
 
         let (on_change, version) = watch::channel(0);
-        let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
+        let opened = open_store(&config.node, config.protected_files(), on_change).await?;
         let (mut config, opened) = config.with_host_paths(opened).await?;
 
         config.node.exemptions = Arc::new(crate::state::exemptions::load(&opened.store));
@@ -367,11 +366,11 @@ impl State {
 /// Serves backups, and starts the loops that guard against a failing disk.
 fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, boards: &BoardStores, tasks: &mut Tasks) {
     let name = &config.node.node_name;
-    let backups = Arc::new(NodeBackups::new(&state.store, config, boards.clone()));
+    let backups = Arc::new(NodeBackups::new(&state.store, &config.node, boards.clone()));
     husk_apiserver::set_backups(api, backups.clone());
     tasks.spawn(named("the wait for a restore", backups.restart_requested()));
 
-    let verifying = upkeep::run(ProtectedFiles::new(config), state.store.clone(), state.objects.clone(), name.clone());
+    let verifying = upkeep::run(config.protected_files(), state.store.clone(), state.objects.clone(), name.clone());
     tasks.spawn(named("the verification of files", verifying));
 
     let loading = resident::run(state.store.clone(), state.version.clone());
@@ -414,7 +413,7 @@ async fn start_pod_sync(
         node.clone(),
         state.objects.clone(),
         state.wall.clone(),
-        config,
+        (config.node.data_dir.clone(), config.gates),
         state.records.clone(),
         &recovery.objects,
         state.health.clone(),

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_apiserver::Credentials;
+use husk_node::KubeletConfig;
 use husk_util::data_dir::{ENTRIES, Spare, is_pem};
 use husk_util::spare;
 use husk_util::spare::{Removal, Writer};
 
-use crate::DaemonConfig;
 use crate::paths::is_reserved_for_node;
 
 /// The locations of the files that have spares.
@@ -21,10 +21,12 @@ pub(crate) struct ProtectedFiles {
 }
 
 impl ProtectedFiles {
-    pub(crate) fn new(config: &DaemonConfig) -> Self {
-        let credentials = config.secure_listen.as_ref().map(|(_, dir)| dir.clone());
-        let trusted_keys = config.bundles.as_ref().map(|bundles| bundles.keys.clone()).unwrap_or_default();
-        Self { data_dir: config.node.data_dir.clone(), credentials, trusted_keys }
+    pub(crate) fn new(node: &KubeletConfig, credentials: Option<PathBuf>) -> Self {
+        Self {
+            data_dir: node.data_dir.clone(),
+            credentials,
+            trusted_keys: node.trusted_keys.clone().unwrap_or_default(),
+        }
     }
 
     /// Repairs all files, and updates their spares.
