@@ -1,6 +1,6 @@
 //! A board as a node: a gateway adds and removes single pods, serves their sockets, and updates the firmware.
 //!
-//! Each such pod has a *place* in flash, which holds a [bundle](crate::bundle) with that one pod. The bundle's modules
+//! Each such pod has a *place* in flash, which holds a bundle with that one pod. The bundle's modules
 //! are further bundles, which hold only code and are signed by the owner. The outer one is not signed. An `Order` of
 //! the gateway names its digest. A bundle that exceeds a sector continues in the next places.
 

@@ -1,7 +1,7 @@
 //! Spare copies of the small text files whose loss would strand a node.
 //!
 //! The spare of `NAME` is `.NAME.spare` in the same directory: the content, followed by the file's modification time, a
-//! checksum and [`MAGIC`]. The file itself keeps its format, and users and earlier versions change it without knowing the
+//! checksum and `MAGIC`. The file itself keeps its format, and users and earlier versions change it without knowing the
 //! spare. A difference therefore counts as an edit unless it looks like damage.
 
 pub(crate) mod directory;

@@ -1,6 +1,6 @@
 //! The one description of the Kubernetes types, for decoding, protobuf, patches and server-side apply.
 //!
-//! The build script generates the tables from `schema/schema.txt`. Only [`support`] and [`kinds`] are written by hand.
+//! The build script generates the tables from `schema/schema.txt`. Only `support` and `kinds` are written by hand.
 
 #[cfg(test)]
 mod completeness;

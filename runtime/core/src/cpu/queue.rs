@@ -201,7 +201,7 @@ impl<T> RunQueue<T> {
     }
 
     /// Dequeues the task whose pod and container have used the least of their share. The task runs until it is idle or
-    /// [must yield](Self::may_go_on).
+    /// [must yield](Self::may_continue).
     pub fn next(&mut self, now: Instant) -> Option<Turn<T>> {
         self.release(now);
         let pod = self.order.first()?;
